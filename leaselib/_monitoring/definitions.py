@@ -63,10 +63,10 @@ class DefinedJob(NamedTuple):
         return [instance for instance in self.instances if instance.alive]
 
     @property
-    def has_hung_call(self) -> bool:
-        """Whether a running instance reports that one of the job's calls is hung."""
-        reports = (instance.report for instance in self.running_instances if instance.report)
-        return any(job == self.state.job for report in reports for job, _ in report.hung_calls)
+    def instances_with_hung_call(self) -> list[Instance]:
+        """The running instances that report one of the job's calls as hung."""
+        name = self.state.job
+        return [one for one in self.running_instances if one.report and name in dict(one.report.hung_calls)]
 
     @property
     def hung_instances(self) -> list[Instance]:

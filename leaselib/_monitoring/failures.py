@@ -89,7 +89,7 @@ def failure_groups(listing: JobListing, *, handler: str | None = None) -> Failur
         FailureGroup(
             key=key,
             handler=members[0].facts.handler,
-            error=_common_error(failures[state.job].error for state in members),
+            error=common_error(failures[state.job].error for state in members),
             jobs=tuple(state.job for state in members),
             latest=from_ms(failures[members[0].job].at_ms),
             queued=sum(bool(count_queued_reruns(state, listing.now_ms)) for state in members),
@@ -155,7 +155,7 @@ def has_error(failure: JobFailure, text: str) -> bool:
     return re.search(pattern, failure.error, re.IGNORECASE) is not None
 
 
-def _common_error(errors: Iterable[str]) -> str:
+def common_error(errors: Iterable[str]) -> str:
     """Return a text that is true of each of several errors with one cause."""
     columns = zip(*map(_split_values, errors), strict=True)
     return "".join(parts[0] if len(set(parts)) == 1 else "*" for parts in columns)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
 from functools import cached_property
 from itertools import chain, islice
 from typing import Literal, NamedTuple, get_args
@@ -43,7 +44,7 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
     "overdue": conditions.missed_slots,
     "lost": lambda job, _: job.state.facts.lost,
     "blocked": conditions.blockage,
-    "hung": lambda job, _: job.hung_instances or job.has_hung_call,
+    "hung": lambda job, _: job.hung_instances or job.instances_with_hung_call,
     "running": lambda job, _: job.state.unfinished,
     "paused": conditions.is_paused,
 }
@@ -88,11 +89,13 @@ class JobPage(NamedTuple):
 class JobListing:
     """The jobs of a store at one point in time."""
 
-    def __init__(self, store: Store, instances: list[Instance] | None, timeout: float) -> None:
+    def __init__(
+        self, store: Store, instances: list[Instance] | None, timeout: float, now: datetime | None = None
+    ) -> None:
         self.store = store
         self.timeout = timeout
         self.fleet = read_fleet(store, instances, timeout)
-        self.now_ms = to_ms(store.now(timeout=timeout))
+        self.now_ms = to_ms(now or store.now(timeout=timeout))
         self._samples: dict[FindJobs, Sample] = {}
 
     def page(self, job_filter: JobFilter, search: str, offset: int, limit: int) -> JobPage:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 
+from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import Progress, RunKey
 from leaselib._model.records import JobState, optional_time, pause_view
 from leaselib._model.repairs import has_covers_missed
@@ -53,7 +54,7 @@ def overview(
 def read_views(
     store: Store,
     names: list[str],
-    instances: list[Instance] | None,
+    instances: list[Instance] | Fleet | None,
     now: datetime | None,
     timeout: float,
     *,
@@ -64,7 +65,7 @@ def read_views(
         return []
     if now is None:
         now = store.now(timeout=timeout)
-    fleet = read_fleet(store, instances, timeout)
+    fleet = instances if isinstance(instances, Fleet) else read_fleet(store, instances, timeout)
     states = store.job_states(names, COUNTED_RUNS, timeout)
     reports = _read_progress(store, states.values(), timeout)
     jobs = {name: define(state, fleet) for name, state in states.items()}
@@ -152,6 +153,7 @@ def _build_view(
         handler_paused=handler_paused,
         waiting_one_off=conditions.waits_for_last_slot(job),
         blocked_on=tuple(sorted(instance.name for instance in job.hung_instances)),
+        hung_calls_on=tuple(sorted(instance.name for instance in job.instances_with_hung_call)),
         failed_slots=failed_slots,
         covers_missed=has_covers_missed(job.state),
     )

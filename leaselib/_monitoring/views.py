@@ -128,6 +128,7 @@ class JobView:
         queued_reruns: The number of reruns that are waiting for their turn.
         handler_paused: The active pause of a waiting stored job's handler.
         waiting_one_off: Whether the last slot of a stored job has yet to start.
+        hung_calls_on: The running instances on which one of the job's calls is hung. Only a restart ends it.
         blocked_on: An alias of `hung_on`.
         failed_slots: The failed slots that still need a rerun and have none queued, oldest first. A one-off or a job
             with `covers_missed` has at most one.
@@ -170,6 +171,7 @@ class JobView:
     blocked_on: tuple[str, ...] = ()
     failed_slots: tuple[datetime, ...] = ()
     covers_missed: bool = False
+    hung_calls_on: tuple[str, ...] = ()
 
     @property
     def hung_on(self) -> tuple[str, ...]:
