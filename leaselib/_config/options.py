@@ -47,8 +47,8 @@ class StoredOptionsDict(TypedDict, total=False):
     max_attempts: int
     overlap: Overlap
     jitter: Duration
-    catch_up: Duration
-    max_late: Duration
+    catch_up: Duration | None
+    max_late: Duration | None
     history_size: int
     log_tail: int
     max_runtime: Duration | None
@@ -59,13 +59,15 @@ class JobOptionsDict(StoredOptionsDict, total=False):
     """The options that users pass to a scheduler as defaults, or to a single job. Durations are in seconds."""
 
     run_on_start: bool
-    covers_missed: bool
+    covers_missed: bool | None
     around: Around | Sequence[Around] | None
     ping: str | Mapping[str, str | None] | PingURLs | None
 
 
 OPTION_NAMES = tuple(JobOptionsDict.__annotations__)
 STORABLE_OPTIONS = tuple(StoredOptionsDict.__annotations__)
+_UNSET_BY_DEFAULT = ("catch_up", "max_late", "covers_missed")
+"""Setting one of these has an effect even with the value that applies otherwise, so None stands for "not set"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,6 +166,11 @@ def _flatten(given: Any) -> list[Any]:
     return [] if given is None else [given]
 
 
+def without_unset(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Leave out the options for which None means "not set"."""
+    return {name: value for name, value in given.items() if value is not None or name not in _UNSET_BY_DEFAULT}
+
+
 def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = None) -> JobOptions:
     """Validate a job's options and apply the defaults.
 
@@ -177,6 +184,7 @@ def job_options(given: Mapping[str, Any], caller: Callable[..., Any] | None = No
     for name in given:
         if name not in OPTION_NAMES:
             raise unknown_option(name, (*(getattr(caller, "__kwdefaults__", None) or ()), *OPTION_NAMES))
+    given = without_unset(given)
     lease_ms = duration_ms("lease", given.get("lease", DEFAULT_LEASE_S), min_ms=10)
     default_ms = max(1, min(5000, lease_ms // HEARTBEATS_PER_LEASE))
     heartbeat_ms = duration_ms("heartbeat", given.get("heartbeat", default_ms / 1000), min_ms=1)
@@ -221,7 +229,7 @@ def may_merge_slots(given: Mapping[str, Any]) -> bool:
     own = (
         one for one in _flatten(given.get("around")) if not str(getattr(one, "__module__", "")).startswith("leaselib.")
     )
-    return "covers_missed" not in given and not any(handler_of(one).takes_context for one in own)
+    return given.get("covers_missed") is None and not any(handler_of(one).takes_context for one in own)
 
 
 _DEFAULTS = job_options({})

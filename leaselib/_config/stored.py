@@ -16,6 +16,7 @@ from leaselib._config.options import (
     field_name,
     job_options,
     may_merge_slots,
+    without_unset,
 )
 from leaselib._model.arguments import check_arguments
 from leaselib._model.registry import StoredDefinition
@@ -69,10 +70,12 @@ class StoredHandler:
     options: JobOptions
     max_workers: int | None = None
     kind: str | None = field(init=False)
+    _set_options: frozenset[str] = field(init=False, repr=False, compare=False)
     _combined: dict[str, JobOptions] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "kind", self._find_kind())
+        object.__setattr__(self, "_set_options", frozenset(without_unset(self.given)))
 
     def _find_kind(self) -> str | None:
         if self.options.covers_missed:
@@ -89,7 +92,7 @@ class StoredHandler:
         """Parse a definition and apply the handler's options, or raise ConfigurationError."""
         schedule = parse_schedule(definition.schedule)
         is_one_off = isinstance(schedule, At)
-        limits = LIMIT_OPTIONS & {*self.given, *definition.options}
+        limits = LIMIT_OPTIONS & {*self._set_options, *definition.options}
         # A handler's jobs mostly have the same options, and validating them is a large part of loading a job.
         key = repr((definition.options, is_one_off))
         if key not in self._combined:
@@ -166,7 +169,7 @@ def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
             raise unknown_option(name, ("kwargs", "retention", "paused", "replace", "connection", *STORABLE_OPTIONS))
     options = job_options(given)
     stored = {}
-    for name in sorted(given):
+    for name in sorted(without_unset(given)):
         key = field_name(name)
         value = getattr(options, key)
         if key.endswith("_ms") and value is not None:

@@ -19,7 +19,7 @@ _APSCHEDULER = {
     "executor": _SEPARATE_POOL,
     "executors": _SEPARATE_POOL,
     "id": "Use name.",
-    "job_defaults": "Pass job options directly to the Scheduler, as in Scheduler(url, max_late=60).",
+    "job_defaults": "Pass job options directly to the Scheduler, as in Scheduler(url, catch_up='1h').",
     "jobstore": _STORE,
     "jobstores": _STORE,
     "max_instances": "Use overlap='skip' for one run at a time, or overlap='allow'.",

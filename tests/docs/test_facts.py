@@ -13,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import leaselib
-from leaselib._config.options import JobOptionsDict, default_workers, job_options
+from leaselib._config.options import JobOptionsDict, default_workers, job_options, may_merge_slots
 from leaselib._model import enums
 from leaselib.cli._parser import parse_arguments
 from leaselib.events import EVENT_NAMES
@@ -46,6 +46,9 @@ def test_job_options_and_defaults():
     assert set(table) == set(JobOptionsDict.__annotations__)
     defaults = job_options({})
     for name, row in table.items():
+        if row["Default"] == "Not set":
+            assert job_options({name: None}) == defaults, name
+            continue
         documented = documented_default(row)
         if name == "jitter":
             assert defaults.jitter(HOUR_MS) == documented * 1000
@@ -54,6 +57,13 @@ def test_job_options_and_defaults():
             assert getattr(defaults, f"{name}_ms") == documented_ms, name
         else:
             assert getattr(defaults, name) == documented, name
+
+
+def test_writing_out_a_documented_default_changes_nothing():
+    _, table = pages.tables("configuration.md", "Option")
+    for name in table.keys() - {"jitter"}:  # Its default depends on the schedule.
+        given = {name: None if table[name]["Default"] == "Not set" else documented_default(table[name])}
+        assert (job_options(given), may_merge_slots(given)) == (job_options({}), True), name
 
 
 def test_default_heartbeat_is_a_sixth_of_a_short_lease():
