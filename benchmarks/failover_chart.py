@@ -12,7 +12,7 @@ from failover_results import FAULTS, HEADLINE_JOB, MAX_PAUSE_S, Case, Journal, R
 
 TITLE = "How much later a job finishes after a crash or a deploy"
 GROUPS = {"defaults": "Default timers", "cautious": "Default timeout, checked more often", "tuned": "Tuned"}
-"""The fastest settings appear only in the tables, beside their cost."""
+"""The fastest settings appear only in the output of bench_failover.py."""
 NAMES_PX = 136
 PANEL_PX = 170
 BAR_PX = 108

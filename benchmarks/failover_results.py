@@ -20,6 +20,8 @@ FAULTS = {
 }
 MAX_PAUSE_S = 90
 """How long a trial waits for a job to resume."""
+NOISE = 6
+"""A table gives the range of the trials only if they differ by at least this many seconds or ticks."""
 HEADLINE_JOB = "long_plain"
 """The hardest job: it has no checkpoints, and outlasts a deploy's grace period."""
 
@@ -92,7 +94,8 @@ def format_figure(value: float) -> str:
 
 def _median(values: Sequence[float], unit: str = "") -> str:
     low, median, high = map(format_figure, (min(values), statistics.median(values), max(values)))
-    return f"{median}{unit} ({low}–{high})" if low != high else f"{median}{unit}"
+    is_steady = low == high or max(values) - min(values) < NOISE
+    return f"{median}{unit}" if is_steady else f"{median}{unit} ({low}–{high})"
 
 
 def _delay_cell(trials: Sequence[Journal], job: str) -> str:
@@ -105,19 +108,25 @@ def _delay_cell(trials: Sequence[Journal], job: str) -> str:
     return cell
 
 
-def _row(case: Case, trials: Sequence[Journal]) -> list[str]:
-    lost, repeated = zip(*((trial.lost_ticks(), trial.repeated("tick")) for trial in trials), strict=True)
-    pause = _median([trial.pause_s(HEADLINE_JOB) for trial in trials], " s")
-    return [case.label, *(_delay_cell(trials, job) for job in JOBS), pause, f"{_median(lost)} / {_median(repeated)}"]
+def _row(case: Case, trials: Sequence[Journal], *, brief: bool) -> list[str]:
+    ticks = _median([trial.lost_ticks() for trial in trials])
+    if repeated := max(trial.repeated("tick") for trial in trials):
+        ticks += f", repeats up to {repeated}"
+    pause = [] if brief else [_median([trial.pause_s(HEADLINE_JOB) for trial in trials], " s")]
+    return [case.label, *(_delay_cell(trials, job) for job in JOBS), *pause, ticks]
 
 
-def fault_tables(results: Results) -> str:
-    """Format a table for each fault, with the delay and the repeated work of each job."""
+def fault_tables(results: Results, *, brief: bool = False) -> str:
+    """Format a table for each fault, with the delay and the repeated work of each job.
+
+    With `brief`, leave out the longest pause and the "fastest" settings, which nobody should copy.
+    """
+    shown = {case: trials for case, trials in results.items() if not (brief and case.settings == "fastest")}
     jobs = [f"{'Checkpoints' if job.has_checkpoints else 'Plain'}, {job.steps * STEP_S} s" for job in JOBS.values()]
-    heads = ["Setup", *jobs, "Longest pause", "Ticks lost / repeated"]
+    heads = ["Setup", *jobs, *([] if brief else ["Longest pause"]), "Ticks lost"]
     sections = []
     for fault, title in FAULTS.items():
-        if rows := [_row(case, trials) for case, trials in results.items() if case.fault == fault]:
+        if rows := [_row(case, trials, brief=brief) for case, trials in shown.items() if case.fault == fault]:
             sections += [f"### {title}", markdown_table(heads, rows)]
     loads = [load for trials in results.values() for trial in trials for load in trial.values("load")]
     sections.append(

@@ -76,7 +76,7 @@ def render_failover(results: Results) -> str:
     """Write the README's chart, and return the tables."""
     (HERE / "failover.svg").write_text(failover_chart(results), "utf-8")
     write_section("failover", f"![{TITLE}](benchmarks/failover.svg)", HERE.parent / "README.md")
-    return fault_tables(results)
+    return fault_tables(results, brief=True)
 
 
 def scheduled(servers: Servers, options: argparse.Namespace) -> str:

@@ -55,7 +55,10 @@ def test_tables_and_chart_agree(make_journal, calls, cell, label):
         (0, "tick", 0), (5, "fault", 0), (5, "load", 1), (99, "end", 0), *steps_of("long_plain", calls)
     )
     results = {case: [journal] for case in importlib.import_module("bench_failover").all_cases()}
-    assert cell in importlib.import_module("failover_results").fault_tables(results)
+    for brief in (False, True):
+        tables = importlib.import_module("failover_results").fault_tables(results, brief=brief)
+        assert cell in tables
+        assert ("fastest" in tables) is not brief
     assert label in importlib.import_module("failover_chart").failover_chart(results)
 
 
