@@ -4,6 +4,10 @@ var Scorer = {
   partialTitle: 7,
   term: 5,
   partialTerm: 2,
-  // Put a heading that contains the whole query above the pages that merely have its words.
-  score: ([_page, _title, _anchor, _description, score, _file, kind]) => (kind === "title" ? score + 15 : score),
+  // Put a heading that contains the whole query first. Among the pages that merely have its words, put the guides
+  // above the generated reference, the example projects, the changelog and the benchmarks.
+  score: ([page, _title, _anchor, _description, score, _file, kind]) => {
+    if (kind === "title") return score + 15;
+    return /^(api|cli|examples|site)\b/.test(page) ? score - 4 : score;
+  },
 };
