@@ -168,7 +168,8 @@ class RunContext:
     def previous(self) -> Run | None:
         """The job's last successful run before this slot, or None. Reruns do not count.
 
-        The first access reads the store, and raises `StoreError` if that fails for a whole lease.
+        In a rerun of an old slot, it is None if the success before that slot has left the history. The first access
+        reads the store, and raises `StoreError` if that fails for a whole lease.
         """
         if "_previous" not in vars(self):  # Before Python 3.12, cached_property would make all jobs wait for this read.
             self._previous = self._handle.last_success(before=self.slot)
@@ -307,6 +308,11 @@ class RunContext:
         child's traceback as its cause. In `leaselib.testing` and in Django's tests, the function runs in the calling
         thread instead, so that test databases and mocks apply.
 
+        The child imports the function's module, and repeats the side effects of that import. It inherits neither
+        interpreter flags such as `-O`, nor logging that is set up under the main guard, nor the current trace. The call
+        returns once the child has exited, so it waits for the child's non-daemon threads. An exception whose class
+        cannot be imported becomes `LeaselibError`, and attributes that cannot be pickled become None.
+
         Args:
             func: A function defined at the top level of a module.
             *args: Positional arguments that can be pickled.
@@ -399,7 +405,8 @@ class RunContext:
         """Record the run's success in your open transaction, so that it commits atomically with your writes.
 
         Call this last, then commit and return, because regular heartbeats stop here. If the isolation level requires
-        it to be the first statement, commit within one lease. The rules of `confirm()` apply.
+        it to be the first statement, commit within one lease. The rules of `confirm()` apply. The run keeps neither
+        its progress nor its result.
 
         Args:
             connection: A psycopg, sqlite3 or SQLAlchemy connection, or `django.db.connection`, in a transaction.
