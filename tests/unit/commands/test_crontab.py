@@ -153,6 +153,11 @@ def test_warnings(line, message):
     assert message in crontab.warnings[0].message
 
 
+def test_tz_gets_no_warning_if_the_schedule_has_a_time_zone_too():
+    crontab = parse("CRON_TZ=Asia/Tokyo\nTZ=Asia/Tokyo\n@daily a")
+    assert (crontab.errors, crontab.warnings) == ([], [])
+
+
 @POSIX_ONLY
 @pytest.mark.parametrize(
     ("command", "message"),

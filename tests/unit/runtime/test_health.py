@@ -59,6 +59,16 @@ def test_store_is_reachable_while_any_shard_is(down, reachable):
         assert (app.scheduler.health().store_error is None) == reachable
 
 
+def test_store_is_unreachable_as_soon_as_one_shard_finds_all_of_it_down():
+    store = ShardedStore()
+    store.errors["a"] = StoreError("the cluster is down", transient=True)
+    with started(store) as app:
+        assert app.run(lambda: None, "b") == "won"
+        app.scheduler.add(print, RARELY, name="a")
+        until(lambda: not app.scheduler.health().store_reachable, "the outage")
+        assert "the cluster is down" in app.scheduler.health().store_error
+
+
 def test_shard_lookup_survives_an_exception_and_run_now_waits_for_it():
     class FailsOnce(ShardedStore):
         failed = False

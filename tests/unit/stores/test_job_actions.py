@@ -5,13 +5,14 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from leaselib import ConfigurationError, Cron, Every, MemoryStore, Scheduler, StoreError
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.registry import Registration
 from leaselib._model.requests import FindJobs, GetJobStates, ListJobs, UpdateJobMetadata
 from leaselib._operations import storage
 from leaselib._util.clock import to_ms
 from tests.support.instance_info import register_instance
 from tests.support.store_registry import ManualClock
+from tests.support.stored_runs import run
 
 NOW = datetime(2026, 3, 2, 12, tzinfo=timezone.utc)
 HOUR = timedelta(hours=1)
@@ -102,6 +103,14 @@ def test_reset_restores_the_due_time(store):
     store.reschedule("code", "every 5 min")
     store.reschedule("code", None)
     assert metadata(store, "code")["due"] == NEW_YORK.next_ms(to_ms(NOW))
+
+
+@pytest.mark.parametrize(("was_one_off", "warns"), [(False, True), (True, False)])
+def test_reschedule_warns_about_failed_slots_only_if_the_job_becomes_a_one_off(store, caplog, was_one_off, warns):
+    store.put_job("job", "send", At(store.now()) if was_one_off else Every(60, start=store.now()))
+    run(store, "job", "failed", slot_ms=to_ms(store.now()))
+    store.reschedule("job", At("2100-01-01T00:00:00Z"))
+    assert ("now a one-off" in caplog.text) == warns
 
 
 def test_reschedule_edits_only_the_schedule_of_a_stored_job(store):
