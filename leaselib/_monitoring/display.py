@@ -39,7 +39,8 @@ LEFT_OUT = {
     "waiting": "the one-off has a new time, at which it runs anyway",
     "deleted": "the failed run has been deleted, or its work is done",
     "extra": "the failed run was an extra run, or was cancelled. To repeat it, name its slot",
-    "held": "a slot whose rerun was cancelled, or whose earlier call is still hung. To rerun it anyway, name it",
+    "cancelled": "work whose last run or rerun was cancelled. To run it anyway, name its slot",
+    "hung": "work that a hung call may still do. Restart that instance, or name the slot to run it anyway",
     "removed": "the job has been removed",
     "earlier": "earlier failed slots. Rerun them with --missing, or from the job's page in the dashboard",
     "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",
@@ -140,8 +141,11 @@ def has_earlier_failures(job: JobView) -> bool:
     return len(job.failed_slots) > (1 if job.failed else 0)
 
 
-def describe_failed_slots(slots: Sized) -> str:
-    """Return text such as `2 failed slots still need a rerun`."""
+def describe_failed_slots(slots: Sized, *, needs_rerun: bool = True) -> str:
+    """Return text such as `2 failed slots still need a rerun`. Pass the job's `needs_rerun`."""
+    if not needs_rerun:
+        noun = "slot" if len(slots) == 1 else "slots"
+        return f"{format_failed_count(slots)} failed {noun}, for which a repair would add no call"
     if len(slots) == 1:
         return "1 failed slot still needs a rerun"
     older = ", besides any older ones that are listed as lost" if len(slots) >= MAX_KEPT_FAILURES * 4 // 5 else ""

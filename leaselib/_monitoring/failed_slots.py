@@ -1,14 +1,19 @@
-"""Find the failed slots that still need a rerun, also those of jobs that have succeeded since."""
+"""Find the failed slots that are listed, also those of jobs that have succeeded since, and who needs a rerun."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from datetime import datetime
+from typing import NamedTuple
 
 from leaselib._model import repairs
+from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
+from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.review_cache import read_cached_reviews
+from leaselib._operations.repair.plan import read_job_plan
+from leaselib._operations.selection import Selection
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms
 from leaselib.stores import Store
@@ -16,23 +21,48 @@ from leaselib.stores import Store
 MAX_REVIEWED_JOBS = 100
 """How many jobs with kept failures a search reviews. Each can cost a read of all those failures."""
 _JOBS_PER_BATCH = 10
+_MISSING = Selection(state="missing")
 
 FailedSlots = dict[str, tuple[datetime, ...]]
-"""The failed slots that need a rerun and have none queued, oldest first, by job."""
+"""The failed slots that are listed and have no rerun queued, oldest first, by job."""
 
 
-def read_failed_slots(store: Store, states: Iterable[JobState], now_ms: int, timeout: float) -> FailedSlots:
-    """Return the failed slots of some jobs. Jobs without any are left out."""
-    found = {}
-    for batch in batched(filter(repairs.may_have_open_failures, states), _JOBS_PER_BATCH):
-        for review in read_cached_reviews(store, batch, timeout):
-            if slots_ms := review.slots_to_report_ms(now_ms):
-                found[review.state.job] = tuple(map(from_ms, slots_ms))
-    return found
+class MissingWork(NamedTuple):
+    """The `JobView` fields of the same names."""
+
+    failed_slots: tuple[datetime, ...] = ()
+    needs_rerun: bool = False
+
+
+def read_missing_work(
+    store: Store, states: Iterable[JobState], fleet: Fleet, now_ms: int, timeout: float
+) -> Iterator[tuple[str, MissingWork]]:
+    """Yield the jobs that may have missing work, a few at a time. The plan of a repair decides `needs_rerun`."""
+    candidates = (state for state in states if repairs.may_have_open_failures(state) or _MISSING.matches(state))
+    for batch in batched(candidates, _JOBS_PER_BATCH):
+        for state, review in zip(batch, read_cached_reviews(store, batch, timeout), strict=True):
+            plan = read_job_plan(store, review, fleet, now_ms, timeout) if _MISSING.matches(state) else None
+            slots = tuple(map(from_ms, review.slots_to_report_ms(now_ms)))
+            yield state.job, MissingWork(slots, plan is not None and plan.needs_rerun(now_ms))
+
+
+def needing_rerun(listing: JobListing, jobs: Iterable[DefinedJob]) -> Iterator[str]:
+    """Yield the names of those jobs whose view would have `needs_rerun`."""
+    states = (job.state for job in jobs if not job.dropped)
+    return (name for name, work in _read(listing, states) if work.needs_rerun)
+
+
+def jobs_that_need_rerun(listing: JobListing, names: Iterable[str]) -> set[str]:
+    """Return the same as `needing_rerun`, for jobs that have yet to be read."""
+    return set(needing_rerun(listing, listing.read(names)))
 
 
 def failed_slots_in_code(listing: JobListing, except_jobs: Container[str] = ()) -> FailedSlots:
     """Return the failed slots of the jobs in code. No index lists them, and stored jobs can be too many to read."""
     states = [job.state for job in listing.sample("code").jobs if not job.dropped and job.state.job not in except_jobs]
     candidates = list(filter(repairs.may_have_open_failures, states))[:MAX_REVIEWED_JOBS]
-    return read_failed_slots(listing.store, candidates, listing.now_ms, listing.timeout)
+    return {name: work.failed_slots for name, work in _read(listing, candidates) if work.failed_slots}
+
+
+def _read(listing: JobListing, states: Iterable[JobState]) -> Iterator[tuple[str, MissingWork]]:
+    return read_missing_work(listing.store, states, listing.fleet, listing.now_ms, listing.timeout)

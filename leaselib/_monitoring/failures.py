@@ -16,6 +16,7 @@ from leaselib._model.requests import FindJobs, GetRun
 from leaselib._monitoring.conditions import was_missed
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.listing import MAX_SEARCHED_NAMES, SAMPLE_LIMIT, JobListing
+from leaselib._operations.rerun_targets import read_review
 from leaselib._util.clock import from_ms
 from leaselib.stores import Store
 
@@ -174,6 +175,13 @@ def error_line(error: str) -> str:
     """Return the first line of an error, cut to a length that fits into a list."""
     line = error.strip().partition("\n")[0]
     return line if len(line) <= MAX_ERROR_LINE_LENGTH else f"{line[: MAX_ERROR_LINE_LENGTH - 1]}…"
+
+
+def has_open_error(store: Store, state: JobState, text: str, timeout: float) -> bool:
+    """Return whether a text matches a job's last error, or that of any failed slot that is still listed."""
+    if has_error(read_failure(store, state, timeout), text):
+        return True
+    return any(has_error(_failure_of_run(run), text) for run in read_review(store, state, timeout).open_failures)
 
 
 def count_queued_reruns(state: JobState, now_ms: int) -> int:

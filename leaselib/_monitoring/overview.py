@@ -13,7 +13,7 @@ from leaselib._model.views import Instance, JobStatus, Run
 from leaselib._monitoring import conditions
 from leaselib._monitoring.causes import overdue_cause
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob, Version, define, read_fleet
-from leaselib._monitoring.failed_slots import read_failed_slots
+from leaselib._monitoring.failed_slots import MissingWork, read_missing_work
 from leaselib._monitoring.failures import JobFailure, count_queued_reruns, read_failures
 from leaselib._monitoring.views import JobDefinition, JobView, LostSlotsView, ProgressView
 from leaselib._util.clock import from_ms, to_ms
@@ -73,15 +73,15 @@ def read_views(
     failures = read_failures(store, failed, timeout)
     read_ms = to_ms(store.now(timeout=timeout))  # A job may have been resumed since `now`.
     listed = [job.state for job in jobs.values() if isinstance(job, DefinedJob) and not job.dropped]
-    failed_slots = read_failed_slots(store, listed, read_ms, timeout) if with_failed_slots else {}
+    missing = dict(read_missing_work(store, listed, fleet, read_ms, timeout)) if with_failed_slots else {}
     views = []
     for name, job in jobs.items():
         if isinstance(job, StoreError):
             unreadable = DefinedJob(state=JobState(name), versions=[], instances=[], since_ms=0)
-            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, None, (), now))
+            views.append(_build_view(unreadable, JobStatus(name, error=str(job)), reports, None, MissingWork(), now))
         else:
             status = job.state.to_status(read_ms)
-            views.append(_build_view(job, status, reports, failures.get(name), failed_slots.get(name, ()), now))
+            views.append(_build_view(job, status, reports, failures.get(name), missing.get(name, MissingWork()), now))
     return views
 
 
@@ -107,7 +107,7 @@ def _build_view(
     status: JobStatus,
     reports: dict[RunKey, Progress],
     failure: JobFailure | None,
-    failed_slots: tuple[datetime, ...],
+    missing: MissingWork,
     now: datetime,
 ) -> JobView:
     facts = job.state.facts
@@ -154,7 +154,8 @@ def _build_view(
         waiting_one_off=conditions.waits_for_last_slot(job),
         blocked_on=tuple(sorted(instance.name for instance in job.hung_instances)),
         hung_calls_on=tuple(sorted(instance.name for instance in job.instances_with_hung_call)),
-        failed_slots=failed_slots,
+        failed_slots=missing.failed_slots,
+        needs_rerun=missing.needs_rerun,
         covers_missed=has_covers_missed(job.state),
     )
 

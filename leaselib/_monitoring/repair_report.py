@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from datetime import datetime
 from typing import NamedTuple
 
 from leaselib._model.metadata import MAX_SKIP_COUNT
 from leaselib._monitoring.display import LEFT_OUT, pluralize
 from leaselib._operations.repair.engine import RepairResult
+from leaselib._operations.repair.job_plan import JobPlan, Rule, Wait
 from leaselib._operations.repair.job_repair import MAX_FAILURES_IN_A_ROW
-from leaselib._operations.repair.plan import JobPlan, RepairPlan, Rule, Wait
-from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, lacks_older_failures
+from leaselib._operations.repair.plan import RepairPlan
+from leaselib._operations.repair.progress import RepairProgress
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS
 from leaselib._util.clock import from_ms
 
 MAX_NAMED_JOBS = 10
 NOTHING_MISSING = "No failed or lost slots are listed."
-AWAITED = {"pause": "the end of a pause", "instance": "an instance", "takeover": "the takeover of an unfinished run"}
+AWAITED: dict[Wait, str] = {
+    "pause": "the end of a pause",
+    "instance": "an instance",
+    "takeover": "the takeover of an unfinished run",
+    "run": "the end of a run that is in progress",
+}
 _RULES: dict[Rule, str] = {
-    "each-slot": "One call for each slot. If one call does the work of all, set covers_missed=True first.",
+    "each-slot": "One call for each slot.",
     "one-off": "One call for each one-off.",
     "covers-missed": "It has covers_missed=True, so one call does all missing work.",
     "no-context": "It takes no ctx, so it is called at most once. A success dismisses the other slots.",
@@ -34,6 +41,7 @@ class PlanRow(NamedTuple):
         job: The job's name, if there is only one.
         capped: Whether more slots are lost than were counted.
         failed_capped: Whether more slots may have failed than are kept.
+        repeats_cancelled_rerun: Always false. Scripts may read this key.
     """
 
     job: str | None
@@ -50,7 +58,7 @@ class PlanRow(NamedTuple):
     waits_for: Wait | None
     left_out: list[str]
     may_still_run_on: list[str]
-    repeats_cancelled_rerun: bool = False  # Release 0.7 had this key.
+    repeats_cancelled_rerun: bool = False
 
     @property
     def label(self) -> str:
@@ -72,13 +80,15 @@ class PlanRow(NamedTuple):
 
     @property
     def notes(self) -> list[str]:
-        notes = [_RULES[self.rule]]
+        notes = [_RULES[self.rule]] if self.calls or not self.left_out else []
         if self.may_still_run_on:
             notes.append(
                 f"Warning: an earlier call may still be running on {_names(self.may_still_run_on)}. Restart that "
                 "process first, or the work may be done twice."
             )
-        if self.waits_for:
+        if self.waits_for == "takeover":
+            notes.append("The first call continues a run whose instance has died.")
+        elif self.waits_for:
             notes.append(f"The calls are queued, and wait for {AWAITED[self.waits_for]}.")
         return [*notes, *(f"Left out: {LEFT_OUT[cause]}." for cause in self.left_out)]
 
@@ -104,7 +114,7 @@ def _row(jobs: list[JobPlan]) -> PlanRow:
         failed=sum(len(job.failed_ms) for job in jobs),
         lost=sum(lost_counts),
         capped=any(count >= MAX_SKIP_COUNT for count in lost_counts),
-        failed_capped=any(lacks_older_failures(job.review) for job in jobs),
+        failed_capped=any("older" in job.omissions for job in jobs),
         first=from_ms(min(ends_ms)) if ends_ms else None,
         last=from_ms(max(ends_ms)) if ends_ms else None,
         rule=first.rule,
@@ -132,25 +142,35 @@ def describe_totals(result: RepairResult) -> str:
 
 
 def describe_result(result: RepairResult) -> list[str]:
-    """Return the sentences that sum up a repair, except for its displaced slots and errors."""
+    """Return the sentences that sum up a repair, except for the slots that were lost meanwhile, and its errors."""
     sentences: dict[str, Collection[str]] = {
         "Dismissed the slots before the last success of {}.": result.dismissed,
         "The work of {} is still missing.": result.failed,
         f"Left {{}} after {MAX_FAILURES_IN_A_ROW} failures in a row. The cause is not fixed.": result.given_up,
+        f"Only {MAX_QUEUED_RERUNS} reruns of {{}} can wait. Repeat the repair for the rest.": result.unqueued,
     }
-    for cause, text in AWAITED.items():
-        jobs = [job for job, wait in result.waiting.items() if wait == cause]
-        sentences[f"The reruns of {{}} wait for {text}."] = jobs
-    sentences[f"Only {MAX_QUEUED_RERUNS} reruns of {{}} can wait. Repeat the repair for the rest."] = result.unqueued
     details = [template.format(_names(jobs)) for template, jobs in sentences.items() if jobs]
-    return [f"Reruns: {describe_totals(result)}.", *details]
+    return [f"Reruns: {describe_totals(result)}.", *details, *describe_waits(result.waiting)]
+
+
+def describe_waits(waiting: Mapping[str, Wait]) -> list[str]:
+    """Return a sentence for each thing that the reruns of some jobs wait for."""
+    by_cause = {text: [job for job, wait in waiting.items() if wait == cause] for cause, text in AWAITED.items()}
+    return [f"The reruns of {_names(jobs)} wait for {text}." for text, jobs in by_cause.items() if jobs]
+
+
+def describe_progress(progress: RepairProgress) -> list[str]:
+    """Return the sentences that say what is left of a repair."""
+    counts = f"Reruns: {progress.running:,} running, {progress.queued:,} queued."
+    sentences = ["No rerun is queued or running." if progress.is_finished else counts]
+    if progress.unqueued:
+        sentences.append(
+            f"Another repair would make {pluralize(progress.unqueued, 'call')}, for slots that have failed again, "
+            "were lost meanwhile or did not fit into the queue."
+        )
+    return [*sentences, *describe_waits(progress.waiting)]
 
 
 def _names(jobs: Collection[str]) -> str:
     others = f" and {len(jobs) - MAX_NAMED_JOBS:,} more" if len(jobs) > MAX_NAMED_JOBS else ""
     return ", ".join(sorted(jobs)[:MAX_NAMED_JOBS]) + others
-
-
-def describe_displaced(job: str, count: int) -> str:
-    """Announce the slots that a repair adds to its plan."""
-    return f"Also rerunning {pluralize(count, 'slot')} of {job} that the repair has displaced."

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
-from leaselib._model.repairs import is_repaired_by_one_run
 from leaselib._model.run_requests import slots_being_rerun
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import FailedSlots
+from leaselib._operations.repair.job_plan import choose_rule
 from leaselib._operations.rerun_targets import read_review
-from leaselib._operations.storage import read_state
+from leaselib._operations.storage import read_fleet, read_state
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
@@ -30,17 +30,19 @@ def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str 
     return f"Fix the cause, then use {rerun}. To drop all failed slots of one job instead, name it, as in {dismiss}."
 
 
-def print_failed_slots(failed_slots: FailedSlots, stored_jobs: Sequence[str] = (), handler: str | None = None) -> None:
-    """Print a line for each job with failed slots, and what to do about those and the failed stored jobs."""
+def print_failed_slots(
+    failed_slots: FailedSlots, to_rerun: Collection[str], stored_jobs: Sequence[str] = (), handler: str | None = None
+) -> None:
+    """Print a line for each job with failed slots, and what to do about the jobs `to_rerun` and the stored jobs."""
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:
-        print_text(f"Job {job}: {describe_failed_slots(failed_slots[job])}.")
+        print_text(f"Job {job}: {describe_failed_slots(failed_slots[job], needs_rerun=job in to_rerun)}.")
     if len(jobs) > MAX_NAMED_JOBS:
         print_text(f"Other jobs with failed slots: {len(jobs) - MAX_NAMED_JOBS:,}.")
     if stored_jobs:
         print_text(advise_on_failed_slots(stored_jobs[0], handler=handler))
-    elif jobs:
-        print_text(advise_on_failed_slots(jobs[0], is_only_job=len(jobs) == 1))
+    elif to_rerun:
+        print_text(advise_on_failed_slots(min(to_rerun), is_only_job=len(to_rerun) == 1))
 
 
 def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
@@ -56,7 +58,8 @@ def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
 def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None:
     state = read_state(store, job, 0, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    slot_ms = None if is_repaired_by_one_run(state) else read_review(store, state, timeout).latest_slot_ms(now_ms)
+    needs_each_slot = choose_rule(state, read_fleet(store, timeout)) == "each-slot"  # Otherwise this run does the work.
+    slot_ms = read_review(store, state, timeout).latest_slot_ms(now_ms) if needs_each_slot else None
     if slot_ms is None:
         return None
     slot = format_iso(from_ms(slot_ms))

@@ -108,6 +108,7 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "overdue_cause": job.overdue_cause,
         "lost": encode_lost(job),
         "failed_slots": job.failed_slots,
+        "needs_rerun": job.needs_rerun,
         "queued_reruns": job.queued_reruns,
         "handler_paused": job.handler_paused and encode_view(job.handler_paused),
     }

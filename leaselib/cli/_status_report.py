@@ -56,10 +56,10 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advice}"
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
-        fields["lost"] = (
-            f"{slots} that nobody ran; see {suggest_command('status --lost')}, then use "
-            f"{suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
-        )
+        advice = ". A repair would add no call"
+        if snapshot.lost_slots_need_rerun:
+            advice = f", then use {suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
+        fields["lost"] = f"{slots} that nobody ran; see {suggest_command('status --lost')}{advice}"
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
     lines = []

@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, nullcont
 from typing import NamedTuple
 
 from leaselib._model.views import Instance, JobStatus
-from leaselib._monitoring.failed_slots import failed_slots_in_code
+from leaselib._monitoring.failed_slots import failed_slots_in_code, jobs_that_need_rerun, needing_rerun
 from leaselib._monitoring.listing import JobCount, JobFilter, JobListing, JobPage
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.store_clock import ClockReading, read_clock
@@ -37,7 +37,8 @@ class Snapshot(NamedTuple):
         has_more: Whether the limit has cut off the selection.
         search_incomplete: Whether the search gave up before it had examined every job.
         lost_slots: The number of lost slots.
-        jobs_with_failed_slots: The selected jobs, then the other jobs in code, that have `JobView.failed_slots`.
+        jobs_with_failed_slots: The selected jobs, then the other jobs in code, that have failed slots and need a rerun.
+        lost_slots_need_rerun: Whether any job with lost slots needs a rerun.
     """
 
     clock: ClockReading
@@ -49,6 +50,7 @@ class Snapshot(NamedTuple):
     lost_slots: JobCount = JobCount(0)
     paused_handlers: tuple[str, ...] = ()
     jobs_with_failed_slots: tuple[str, ...] = ()
+    lost_slots_need_rerun: bool = False
 
     @property
     def errors(self) -> list[str]:
@@ -120,8 +122,10 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
     counts = listing.counts()
     clock = read_clock(store, timeout)
     jobs = overview(store, page.names, instances, clock.now, timeout=timeout)
-    with_failed_slots = sorted(job.name for job in jobs if job.failed_slots)
-    with_failed_slots += sorted(failed_slots_in_code(listing, except_jobs=set(page.names)))
+    with_failed_slots = sorted(job.name for job in jobs if job.failed_slots and job.needs_rerun)
+    with_failed_slots += sorted(jobs_that_need_rerun(listing, failed_slots_in_code(listing, set(page.names))))
+    lost_slots = listing.count_lost_slots()
+    lost = listing.sample("lost") if lost_slots.value else None
     return Snapshot(
         clock=clock,
         jobs=jobs,
@@ -129,7 +133,8 @@ def read_selection(store: Store, args: argparse.Namespace) -> Snapshot:
         counts=counts,
         has_more=page.has_more,
         search_incomplete=page.truncated,
-        lost_slots=listing.count_lost_slots(),
+        lost_slots=lost_slots,
+        lost_slots_need_rerun=lost is not None and (lost.capped or any(needing_rerun(listing, lost.jobs))),
         paused_handlers=tuple(sorted(listing.fleet.paused_handlers(listing.now_ms))),
         jobs_with_failed_slots=tuple(with_failed_slots),
     )

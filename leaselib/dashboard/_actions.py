@@ -11,7 +11,7 @@ from leaselib._model.views import Run
 from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.failures import cause_key, read_failure
 from leaselib._monitoring.overview import overview
-from leaselib._monitoring.repair_report import describe_displaced, describe_result
+from leaselib._monitoring.repair_report import describe_result
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.repair.engine import PlannedRepair
@@ -130,8 +130,7 @@ def _plan_or_repair(store: Store, form: Submission, selection: Selection) -> Rep
     repair = PlannedRepair(store, plan, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
     repair.run(REPAIR_WAIT_S)
     result = repair.result
-    sentences = [describe_displaced(job, len(slots_ms)) for job, slots_ms in result.displaced.items()]
-    sentences += describe_result(result)
+    sentences = describe_result(result)
     if result.queued or result.overlapped:
         sentences.append("If a job has to skip a slot during a rerun, you can rerun that slot from its history.")
     if result.errors.count:

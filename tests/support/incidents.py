@@ -1,11 +1,14 @@
 """Simulated clusters whose job has lost slots, and the operator's repairs."""
 
+import math
+
 import pytest
 
 from leaselib import Every, StoreError, overview
 from leaselib._model.lost_slots import oldest_first
 from leaselib._operations.bulk import BulkActions
-from leaselib._operations.repair.long_repair import LongRepair, RepairProgress
+from leaselib._operations.repair.engine import PlannedRepair
+from leaselib._operations.repair.older_flags import plan_older_flag
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
@@ -93,11 +96,11 @@ class Incident:
         self.world.advance(6_000)
         return count
 
-    def follow(self, on_round=lambda progress: None):
-        progress = RepairProgress()
-        repair = LongRepair(self.store, actor="ann", reason="", timeout=1)
-        repair.run(Selection(state="lost"), progress, lambda: on_round(progress))
-        return progress.done, progress.failed
+    def follow(self, on_round=lambda result: None):
+        plan = plan_older_flag(self.store, Selection(state="lost"), timeout=1)
+        repair = PlannedRepair(self.store, plan, actor="ann", reason="", timeout=1)
+        repair.run(math.inf, lambda: on_round(repair.result))
+        return repair.result.done, repair.result.failed.total()
 
     def switch_stores(self):
         self.instance.kill()

@@ -1,1 +1,21 @@
-"""Repair missing work: plan the calls for failed and lost slots, and carry out the plan."""
+"""Repair missing work: plan the calls for failed and lost slots, queue them, and follow their outcomes.
+
+A repair calls no handler itself. It queues *reruns* in each job's record, and the running instances start them. A
+success takes its slot off the job's list, as `_model/repairs.py` describes. A repair stores nothing else, so it is safe
+to interrupt, to repeat, and to run twice at once.
+
+Read the modules in this order:
+
+| module | what it does | I/O |
+| --- | --- | --- |
+| `job_plan` | Decides which calls one job needs, and which work is left out | no |
+| `plan` | Reads the selected jobs, and plans each of them | reads |
+| `queueing` | Builds the changes that queue or drop reruns | no |
+| `job_repair` | Tracks one job's plan: which reruns have ended, and which to queue next | no |
+| `engine` | Carries out a plan, by polling each job and storing its next change | writes |
+| `progress` | Counts the reruns that are left, for a client that cannot follow its repair | reads |
+| `older_flags` | Makes the plans for `rerun --failed`, `--all-failures` and `--lost` | reads |
+
+The texts are in `_monitoring/repair_report.py`. `JobView.needs_rerun` also comes from `job_plan`, so that no view asks
+for a call that a repair would not make. A rerun of one named slot needs no plan, and is in `manual_runs`.
+"""

@@ -1,4 +1,4 @@
-"""Carry out a plan from `missing_work`, and wait for the outcomes.
+"""Carry out a plan: queue its reruns, and wait for their outcomes.
 
 The progress is kept only in memory. After an interruption, the queued reruns still run and the rest stays listed.
 """
@@ -11,13 +11,14 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
-from leaselib._model import repairs
+from leaselib._model import lost_slots, repairs
 from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
+from leaselib._model.rules.jobs import with_changes
 from leaselib._operations.action import ALL_JOBS, Action
+from leaselib._operations.repair.job_plan import Wait
 from leaselib._operations.repair.job_repair import JobRepair
-from leaselib._operations.repair.long_repair import MAX_POLL_INTERVAL_S, MIN_POLL_INTERVAL_S
-from leaselib._operations.repair.plan import RepairPlan, Wait, find_wait, read_last_success
+from leaselib._operations.repair.plan import RepairPlan, find_wait, read_last_success, without_traceback
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import Storage, read_fleet
@@ -25,8 +26,13 @@ from leaselib._operations.updates import Change, update_jobs
 from leaselib._util import clock
 from leaselib.errors import LeaselibError
 
+MIN_POLL_INTERVAL_S = 0.02
+MAX_POLL_INTERVAL_S = 0.25
+"""An instance reads a queue again `REFILL_CHECK_MS` after it has run empty. This is short enough to refill it first."""
 MAX_POLLED_JOBS = 500
 """All jobs get their first reruns at once, but only this many are followed at a time, so that the cost is linear."""
+LONG_RUN_MS = 10_000
+"""A repair reports that it waits for a run once it has done so for this long."""
 
 
 @dataclass
@@ -36,132 +42,181 @@ class RepairResult:
     Attributes:
         done: The number of planned calls whose work is done.
         failed: By job, the number of calls that failed or were cancelled.
-        queued: The number of reruns that were left queued or running.
+        queued: The number of calls that were left queued or running.
+        added: By job, the number of reruns that this repair has queued. It lacks the jobs that had an error.
+        skipped: How many jobs were left out entirely or in part, by cause.
         dismissed: The jobs whose slots were dismissed, because a function without `ctx` has succeeded.
         given_up: The jobs that were left after `MAX_FAILURES_IN_A_ROW`.
         waiting: By job, what its queued reruns wait for.
         unqueued: The jobs that were left with more missing slots than their queues hold.
-        displaced: By job, the slots that the reruns have displaced and that were added to the plan.
-        overlapped: By job, the displaced slots that have not been rerun.
+        overlapped: By job, the slots that were lost during the repair, as when a rerun was in their way.
     """
 
     done: int = 0
     failed: Counter[str] = field(default_factory=Counter)
     queued: int = 0
+    added: dict[str, int] = field(default_factory=dict)
+    skipped: Counter[str] = field(default_factory=Counter)
     dismissed: list[str] = field(default_factory=list)
     given_up: list[str] = field(default_factory=list)
     waiting: dict[str, Wait] = field(default_factory=dict)
     unqueued: list[str] = field(default_factory=list)
-    displaced: dict[str, set[int]] = field(default_factory=dict)
     overlapped: dict[str, set[int]] = field(default_factory=dict)
     errors: JobErrors = field(default_factory=JobErrors)
 
+    @property
+    def tried(self) -> int:
+        """The number of calls that have ended."""
+        return self.done + self.failed.total()
+
+
+def queue_repair(store: Storage, plan: RepairPlan, *, actor: str | None, reason: str, timeout: float) -> RepairResult:
+    """Queue as many of a plan's calls as fit, and return at once. `read_progress` tells how they get on."""
+    repair = PlannedRepair(store, plan, actor=actor, reason=reason, timeout=timeout)
+    repair.run(0)
+    return repair.result
+
 
 class PlannedRepair(Action):
-    """Makes the calls of one plan that are still needed. `result` is also valid after an interruption."""
+    """Makes the calls of one plan that are still needed.
+
+    Attributes:
+        result: The result so far. It is also valid after an interruption.
+        is_logged: Whether the repair is in the audit log. The entry is written with the first change.
+    """
 
     def __init__(self, store: Storage, plan: RepairPlan, *, actor: str | None, reason: str, timeout: float) -> None:
         super().__init__(store, actor=actor, reason=reason, timeout=timeout)
         self.result = RepairResult(errors=plan.errors)
+        self.is_logged = False
         self._plan = plan
+        self._started_ms = self._polled_ms = 0
         self._jobs: dict[str, JobRepair] = {}
-        self._reviews: dict[str, tuple[JobState, repairs.Review]] = {}
-        self._waits: dict[str, Wait | None] = {}
+        self._reviews: dict[str, tuple[JobState, JobState, set[int]]] = {}
 
     def run(self, wait_s: float, on_round: Callable[[], None] = lambda: None) -> None:
-        """Follow the jobs for up to `wait_s`, and then queue what fits. Call `on_round` after each look at them."""
-        started_ms = self._now_ms()
+        """Follow the jobs for up to `wait_s`, and then queue what fits. Call `on_round` after each poll."""
+        self._started_ms = self._now_ms()
         self._dismiss([job.state.job for job in self._plan.jobs if job.rule == "succeeded-since"])
-        self._jobs = {job.state.job: JobRepair(job, started_ms) for job in self._plan.jobs if job.calls}
-        if self._jobs:
-            self._audit(self._record(ALL_JOBS, "rerun")._replace(selection=self._plan.selection.describe()))
+        for job in self._plan.jobs:
+            if job.calls:
+                self._jobs[job.state.job] = JobRepair(job, tries_all=self._plan.tries_all)
+            else:
+                self.result.added[job.state.job] = 0
+                self.result.skipped.update(job.left_out)
         try:
             self._follow(clock.SYSTEM.boot_ms() + wait_s * 1000, on_round)
         finally:
-            for job in self._jobs.values():
-                self._note_rest(job)
+            for name in list(self._jobs):
+                self._forget(name)
 
     def _follow(self, until_ms: float, on_round: Callable[[], None]) -> None:
         interval_s = MIN_POLL_INTERVAL_S
         limit = None
         while self._jobs:
             is_last = clock.SYSTEM.boot_ms() >= until_ms
-            done = self.result.done
+            tried = self.result.tried
             self._poll(list(islice(self._jobs, None if is_last else limit)), is_last=is_last)
             limit = MAX_POLLED_JOBS
             on_round()
-            interval_s = MIN_POLL_INTERVAL_S if self.result.done > done else min(2 * interval_s, MAX_POLL_INTERVAL_S)
+            interval_s = MIN_POLL_INTERVAL_S if self.result.tried > tried else min(2 * interval_s, MAX_POLL_INTERVAL_S)
             if self._jobs:
                 self._store._wait_for_reruns(interval_s)
 
     def _poll(self, names: list[str], *, is_last: bool) -> None:
+        """Store each job's next change, and leave the jobs that need no more attention."""
         plan = partial(self._next_change, read_fleet(self._store, self._timeout), is_last)
         for name, outcome in update_jobs(self._store, dict.fromkeys(names, plan), timeout=self._timeout).items():
-            job = self._jobs[name]
             if isinstance(outcome, LeaselibError):
                 self.result.errors.add(name, outcome)
-                self._note_rest(self._jobs.pop(name))
+                self._forget(name)
                 continue
             if outcome:
-                job.on_stored()
-            if is_last or self._waits[name]:
+                self._jobs[name].on_stored()
+            if is_last or self._is_stalled(name) or self._jobs[name].is_finished:
                 self._leave(name)
-            elif job.is_finished:
-                if job.add_displaced_slots():
-                    self.result.displaced[name] = job.added_ms
-                else:
-                    self._leave(name)
 
     def _next_change(self, fleet: Fleet, is_last: bool, state: JobState, now_ms: int) -> Change | None:
-        name = state.job
+        name, result = state.job, self.result
         job = self._jobs[name]
-        wait = self._waits[name] = find_wait(self._store, state, fleet, now_ms)
+        self._polled_ms = now_ms
+        result.waiting.pop(name, None)
+        if wait := self._find_wait(state, fleet, now_ms):
+            result.waiting[name] = wait
         done = job.done
-        change = job.next_change(self._review(state), now_ms, is_last=is_last or wait is not None)
-        self.result.done += job.done - done
+        change = job.next_change(*self._review(state, now_ms), now_ms, is_last=is_last or self._is_stalled(name))
+        result.done += job.done - done
         if job.failed:
-            self.result.failed[name] = job.failed
+            result.failed[name] = job.failed
+        if change is not None and not self.is_logged:
+            self._audit(self._record(ALL_JOBS, "rerun")._replace(selection=self._plan.selection.describe()))
+            self.is_logged = True
         return change
 
-    def _review(self, state: JobState) -> repairs.Review:
-        """Review a job. Read its history only if its state has changed."""
-        name = state.job
+    def _find_wait(self, state: JobState, fleet: Fleet, now_ms: int) -> Wait | None:
+        run = state.newest
+        is_long = run is not None and run.live(now_ms) and now_ms > max(run.started_ms, self._started_ms) + LONG_RUN_MS
+        return find_wait(self._store, state, fleet, now_ms, self._started_ms) or ("run" if is_long else None)
+
+    def _is_stalled(self, name: str) -> bool:
+        """Return whether to leave a job, because its reruns cannot start until somebody steps in."""
+        return not self._plan.tries_all and self.result.waiting.get(name) not in (None, "run")
+
+    def _review(self, state: JobState, now_ms: int) -> tuple[JobState, set[int]]:
+        """Return a job after its review, and its failed slots. Read its history only if its state has changed."""
+        name, state = state.job, without_traceback(state)
         if name not in self._reviews or self._reviews[name][0] != state:
-            self._reviews[name] = state, read_review(self._store, state, self._timeout)
-        return self._reviews[name][1]
+            review = read_review(self._store, state, self._timeout)
+            self._reviews[name] = state, review.state, set(review.failed_slots_ms(now_ms))
+        return self._reviews[name][1:]
 
     def _leave(self, name: str) -> None:
-        job = self._jobs.pop(name)
-        del self._reviews[name]
-        self._note_rest(job)
+        job = self._forget(name)
+        self.result.added[name] = job.added
+        self.result.skipped.update(job.left_out(self._polled_ms))
         if job.has_given_up:
             self.result.given_up.append(name)
         elif job.has_unqueued_slots:
             self.result.unqueued.append(name)
-        if (wait := self._waits.pop(name)) and job.awaited_ms:
-            self.result.waiting[name] = wait
         if job.plan.rule == "no-context" and len(set(job.plan.ends_ms)) > 1:
             if job.done:
                 self._dismiss([name])  # An instance has done this already, unless it runs an older release.
             elif job.awaited_ms:
                 self._audit(self._record(name, "dismiss")._replace(selection="slots before the next success"))
 
-    def _note_rest(self, job: JobRepair) -> None:
+    def _forget(self, name: str) -> JobRepair:
+        """Stop following a job, and note what remains of it. This needs no store, so it also works after an error."""
+        job = self._jobs.pop(name)
+        self._reviews.pop(name, None)
         self.result.queued += len(job.awaited_ms)
-        if slots_ms := set(job.displaced_ms()):
-            self.result.overlapped[job.state.job] = slots_ms
+        if not job.awaited_ms:
+            self.result.waiting.pop(name, None)
+        if job.plan.rule == "each-slot" and (lost_ms := set(lost_slots.oldest_first(job.state, self._started_ms))):
+            self.result.overlapped[name] = lost_ms
+        return job
 
     def _dismiss(self, names: list[str]) -> None:
-        """Dismiss the slots before each job's last success."""
+        """Dismiss the slots before the last success of functions without `ctx`."""
+        cleared: dict[str, bool] = {}
 
         def plan(state: JobState, _now_ms: int) -> Change | None:
             success = read_last_success(self._store, state, self._timeout)
-            changes = {} if success is None else repairs.cover_all_before(state, success)
+            if success is None:
+                cleared[state.job] = False
+                return None
+            until_ms = repairs.done_until_ms(success)
+            failures = read_review(self._store, state, self._timeout).failures
+            # The rerun of an earlier slot may have failed after the success.
+            changes = repairs.dismiss_failures(
+                state, failures, {run.original_ms for run in failures if run.original_ms < until_ms}
+            )
+            changes |= repairs.cover_all_before(with_changes(state, changes), success)
+            cleared[state.job] = all(lost.first_ms >= until_ms for lost in with_changes(state, changes).facts.lost)
             return Change(changes, repairs.guard(state, changes)) if changes else None
 
         for name, outcome in update_jobs(self._store, dict.fromkeys(names, plan), timeout=self._timeout).items():
             if isinstance(outcome, LeaselibError):
                 self.result.errors.add(name, outcome)
-            else:
+            elif cleared[name]:
                 self.result.dismissed.append(name)
                 self._audit(self._record(name, "dismiss")._replace(selection="slots before the last success"))

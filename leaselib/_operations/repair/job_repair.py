@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from itertools import chain, islice
+from itertools import chain
 
 from leaselib._model import lost_slots, repairs, run_requests
 from leaselib._model.metadata import SINGLE_CALL_ID_PREFIX
-from leaselib._operations.repair.plan import JobPlan
-from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, fill_queue, find_obstacle, plan_drop, plan_queue
+from leaselib._model.records import JobState
+from leaselib._operations.repair.job_plan import JobPlan, find_obstacle
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, plan_drop, plan_queue
 from leaselib._operations.updates import Change
 
 MAX_FAILURES_IN_A_ROW = 3
@@ -16,81 +17,77 @@ MAX_FAILURES_IN_A_ROW = 3
 class JobRepair:
     """The progress of one job's plan. It tries each slot once, and adopts the reruns that other callers have queued.
 
+    A slot is first untried, then one of the next, then awaited, and at last counted as done or failed.
+
     Attributes:
         state: The job as it was last seen.
-        added_ms: The displaced slots that have been added to the plan.
-        awaited_ms: The slots whose reruns are queued or running, in order.
+        added: The number of reruns that this repair has queued.
+        awaited_ms: The slots whose calls are queued or running, in order.
     """
 
-    def __init__(self, plan: JobPlan, now_ms: int) -> None:
+    def __init__(self, plan: JobPlan, *, tries_all: bool = False) -> None:
         self.plan = plan
         self.state = plan.state
-        self.done = self.failed = 0
-        self.is_finished = False
-        self.added_ms: set[int] = set()
-        self.awaited_ms: list[int] = []
+        self.added = self.done = self.failed = 0
+        self.awaited_ms: list[int] = [] if plan.dead_run_ms is None else [plan.dead_run_ms]
+        self._tries_all = tries_all
         self._untried_ms = plan.slots_ms()
         self._next_ms: list[int] = []
         self._chosen_ms: list[int] = []
         self._failures_in_a_row = self._successes_in_a_row = 0
-        self._max_added = plan.calls
-        self._started_ms = now_ms
 
     @property
     def has_given_up(self) -> bool:
-        return self._failures_in_a_row >= MAX_FAILURES_IN_A_ROW
+        return not self._tries_all and self._failures_in_a_row >= MAX_FAILURES_IN_A_ROW
 
     @property
     def has_unqueued_slots(self) -> bool:
         return bool(self._next_ms)
 
-    def next_change(self, review: repairs.Review, now_ms: int, *, is_last: bool) -> Change | None:
-        """Count the reruns that have ended, and return the next change. With `is_last`, queue all that fit."""
-        state = self.state = review.state
-        active_ms = run_requests.slots_being_rerun(state, now_ms)
-        failed_ms = set(review.failed_slots_ms(now_ms))
+    @property
+    def is_finished(self) -> bool:
+        return self.has_given_up or self.state.facts.is_removed or not (self._next_ms or self.awaited_ms)
+
+    def next_change(self, state: JobState, failed_ms: set[int], now_ms: int, *, is_last: bool) -> Change | None:
+        """Count the calls that have ended, and return the next change. With `is_last`, queue all that fit.
+
+        `state` and `failed_ms` come from a review of the job.
+        """
+        self.state = state
         self._chosen_ms = []
-        self._count_outcomes(active_ms, failed_ms)
+        active_ms = run_requests.slots_being_rerun(state, now_ms)
+        self._count_outcomes(active_ms | {run.slot_ms for run in state.unfinished}, failed_ms)
         if self.has_given_up:
-            self.is_finished = True
             self.awaited_ms = []
             return plan_drop(state, now_ms)
-
-        self._look_ahead(failed_ms)
-        if self.plan.rule == "no-context" and not repairs.single_call_slots_ms(state):
-            active_ms = set()  # Reruns that were queued slot by slot are replaced.
-        self._await([slot_ms for slot_ms in self._next_ms if slot_ms in active_ms])
-        self.is_finished = state.facts.is_removed or not (self._next_ms or self.awaited_ms)
         if self.plan.rule == "no-context":
-            return self._plan_single_call(now_ms)
-        # The queue grows with each success, so that a job whose cause is not fixed gets few calls.
-        limit = MAX_FAILURES_IN_A_ROW - self._failures_in_a_row + self._successes_in_a_row
-        room = MAX_QUEUED_RERUNS if is_last else max(0, limit - len(active_ms))
-        self._chosen_ms = fill_queue(state, self._next_ms[:room], now_ms).slots_ms
+            return self._plan_single_call(active_ms, failed_ms, now_ms)
+
+        self._look_ahead(active_ms, failed_ms)
+        room = MAX_QUEUED_RERUNS - len(run_requests.pending(state, now_ms))
+        if not is_last and not self._tries_all:
+            # The queue grows with each success, so that a job whose cause is not fixed gets few calls.
+            limit = MAX_FAILURES_IN_A_ROW - self._failures_in_a_row + self._successes_in_a_row
+            room = min(room, limit - len(active_ms))
+        self._chosen_ms = self._next_ms[: max(0, room)]
         return plan_queue(state, self._chosen_ms, now_ms)
 
     def on_stored(self) -> None:
         """Note that the last change has been stored."""
-        self._await(self._chosen_ms)
+        self.added += len(self._chosen_ms)
+        self.awaited_ms += self._chosen_ms
+        self._next_ms = self._next_ms[len(self._chosen_ms) :]
 
-    def displaced_ms(self) -> list[int]:
-        """Return the slots that have been lost since the repair began, and that it has not tried."""
-        lost_ms = lost_slots.oldest_first(self.state, self._started_ms) if self.plan.rule == "each-slot" else ()
-        return [slot_ms for slot_ms in lost_ms if slot_ms not in self.added_ms]
-
-    def add_displaced_slots(self) -> list[int]:
-        """Continue a finished repair with the slots that it has displaced, if their number shrinks. Return them."""
-        slots_ms = self.displaced_ms()
-        if self.has_given_up or find_obstacle(self.state) is not None or len(slots_ms) > self._max_added:
-            return []
-        self._max_added = len(slots_ms) - 1
-        self._untried_ms = iter(slots_ms)
-        self.added_ms.update(slots_ms)
-        return slots_ms
-
-    def _await(self, slots_ms: list[int]) -> None:
-        self.awaited_ms += slots_ms
-        self._next_ms = [slot_ms for slot_ms in self._next_ms if slot_ms not in slots_ms]
+    def left_out(self, now_ms: int) -> list[str]:
+        """Return why this repair has not queued all missing work, as keys of `BulkResult.skipped`."""
+        causes = self.plan.left_out
+        if obstacle := find_obstacle(self.state):
+            return [obstacle]
+        if self._next_ms:
+            return ["limit", *(cause for cause in causes if cause != "schedule")]
+        if self.awaited_ms and not self.added and "schedule" not in causes:
+            return ["queued" if run_requests.pending(self.state, now_ms) else "running", *causes]
+        return causes
 
     def _count_outcomes(self, active_ms: set[int], failed_ms: set[int]) -> None:
         for slot_ms in [slot_ms for slot_ms in self.awaited_ms if slot_ms not in active_ms]:
@@ -109,18 +106,24 @@ class JobRepair:
             return True  # Another try may have taken the place of this slot.
         return slot_ms in failed_ms or lost_slots.is_lost(self.state, slot_ms)
 
-    def _look_ahead(self, failed_ms: set[int]) -> None:
-        """Find the next slots that are still missing: one more than a queue holds."""
+    def _is_missing(self, slot_ms: int, failed_ms: set[int]) -> bool:
+        if self.plan.rule == "covers-missed" and failed_ms:
+            return True  # Only the job's last failure is listed, which may be a newer one.
+        return slot_ms in failed_ms or lost_slots.is_lost(self.state, slot_ms)
 
-        def is_missing(slot_ms: int) -> bool:
-            if self.plan.rule == "covers-missed" and failed_ms:
-                return True  # Only the job's last failure is listed, which may be a newer one.
-            return slot_ms in failed_ms or lost_slots.is_lost(self.state, slot_ms)
+    def _look_ahead(self, active_ms: set[int], failed_ms: set[int]) -> None:
+        """Find the next slots that need a rerun, one more than a queue holds. Await those that have one already."""
+        candidates_ms = chain(self._next_ms, self._untried_ms)
+        self._next_ms = []
+        for slot_ms in () if find_obstacle(self.state) else candidates_ms:
+            if self._is_missing(slot_ms, failed_ms):
+                (self.awaited_ms if slot_ms in active_ms else self._next_ms).append(slot_ms)
+            if len(self._next_ms) > MAX_QUEUED_RERUNS:
+                break
 
-        missing_ms = filter(is_missing, chain(self._next_ms, self._untried_ms))
-        self._next_ms = [] if find_obstacle(self.state) else list(islice(missing_ms, MAX_QUEUED_RERUNS + 1))
-
-    def _plan_single_call(self, now_ms: int) -> Change | None:
+    def _plan_single_call(self, active_ms: set[int], failed_ms: set[int], now_ms: int) -> Change | None:
+        """Queue the one call of a function without `ctx`. It replaces any reruns that were queued slot by slot."""
+        self._look_ahead(active_ms if repairs.single_call_slots_ms(self.state) else set(), failed_ms)
         self._chosen_ms = self._next_ms
         change = plan_queue(self.state, self._chosen_ms, now_ms, SINGLE_CALL_ID_PREFIX)
         if change is None or (drop := plan_drop(self.state, now_ms)) is None:

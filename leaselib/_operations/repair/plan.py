@@ -1,23 +1,19 @@
-"""Plan the repair of all failed and lost slots. The CLI and the dashboard show the same plan."""
+"""Plan the repair of the selected jobs. The CLI and the dashboard show the same plan."""
 
 from __future__ import annotations
 
-import heapq
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import takewhile
-from typing import Literal, NamedTuple
 
-from leaselib._model import lost_slots, repairs
 from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import HANDLER_PREFIX, short_digest
 from leaselib._model.pauses import is_paused
 from leaselib._model.records import JobState, Record
+from leaselib._model.repairs import Review
 from leaselib._model.requests import ListRuns
 from leaselib._model.rules import MIN_TIME_MS
-from leaselib._operations.put_planning import current_definition
-from leaselib._operations.repair.queueing import find_held_ms, find_obstacle, lacks_older_failures, last_tried_ms
+from leaselib._operations.repair.job_plan import JobPlan, Wait, after_success, is_abandoned, plan_job
 from leaselib._operations.rerun_targets import SEARCHED_RUNS, read_reviews, unless_malformed
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection
@@ -25,79 +21,23 @@ from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_fleet
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 
-Rule = Literal["each-slot", "one-off", "covers-missed", "no-context", "succeeded-since", "not-missing"]
-"""Why a job gets its number of calls."""
-Wait = Literal["pause", "instance", "takeover"]
-"""What must happen before a job's queued reruns can start."""
-
-
-class JobPlan(NamedTuple):
-    """What a repair does for one job.
-
-    Attributes:
-        review: The job when the plan was made. Slots that fail or are lost later are not part of the plan.
-        failed_ms: The failed slots that are not also lost, oldest first.
-        held_ms: The missing slots that are rerun only by name.
-        may_still_run_on: The running instances that began one of those slots and never reported its end.
-    """
-
-    review: repairs.Review
-    failed_ms: list[int]
-    rule: Rule
-    held_ms: frozenset[int] = frozenset()
-    waits_for: Wait | None = None
-    may_still_run_on: frozenset[str] = frozenset()
-
-    @property
-    def state(self) -> JobState:
-        return self.review.state
-
-    @property
-    def ends_ms(self) -> list[int]:
-        """The failed slots, and both ends of each range of lost slots."""
-        return [*self.failed_ms, *(end for lost in self.state.facts.lost for end in (lost.first_ms, lost.last_ms))]
-
-    @property
-    def is_per_slot(self) -> bool:
-        """Whether each missing slot gets a call. A one-off can have lost slots from when it recurred."""
-        return self.rule in ("each-slot", "one-off")
-
-    @property
-    def calls(self) -> int:
-        """The number of calls. A long range is counted only up to `MAX_SKIP_COUNT`."""
-        if self.is_per_slot:
-            return len(self.failed_ms) + lost_slots.count_known(self.state) - len(self.held_ms)
-        return int(self.rule in ("covers-missed", "no-context") and not self.held_ms)
-
-    @property
-    def left_out(self) -> list[str]:
-        """Why the calls do not cover all missing work, as keys of `BulkResult.skipped`."""
-        causes = {"older": lacks_older_failures(self.review), "schedule": lost_slots.has_unknown_slots(self.state)}
-        held = ["held"] if self.held_ms else []
-        return [cause for cause, applies in causes.items() if applies and self.is_per_slot] + held
-
-    def slots_ms(self) -> Iterator[int]:
-        """Yield the slots to rerun, oldest first. Begin after the last failed rerun, so that it blocks no others."""
-        if not self.is_per_slot:
-            yield max(self.ends_ms)
-            return
-        tried_ms = last_tried_ms(self.review)
-        yield from self._slots_after(tried_ms)
-        yield from takewhile(lambda slot_ms: slot_ms <= tried_ms, self._slots_after(MIN_TIME_MS))
-
-    def _slots_after(self, after_ms: int) -> Iterator[int]:
-        failed_ms = [slot_ms for slot_ms in self.failed_ms if slot_ms > after_ms]
-        slots_ms = heapq.merge(failed_ms, lost_slots.oldest_first(self.state, after_ms))
-        return (slot_ms for slot_ms in slots_ms if slot_ms not in self.held_ms)
+MAX_FAILURES_PER_READ = 500
+"""Each failed run comes with its traceback, so this limits the memory that a plan needs."""
+_RECENT_RUNS = 5
 
 
 @dataclass
 class RepairPlan:
-    """The plans of the selected jobs, and the errors of those that could not be read."""
+    """The plans of the selected jobs, and the errors of those that could not be read.
+
+    Attributes:
+        tries_all: Whether the repair continues after failures, and waits for the end of a pause and for an instance.
+    """
 
     selection: Selection
     jobs: list[JobPlan] = field(default_factory=list)
     errors: JobErrors = field(default_factory=JobErrors)
+    tries_all: bool = False
 
     @property
     def changes_anything(self) -> bool:
@@ -107,15 +47,16 @@ class RepairPlan:
     @property
     def digest(self) -> str:
         """A text that changes if the plan does, for a client that cannot keep the plan until it is confirmed."""
-        jobs = sorted((job.state.job, job.rule, job.ends_ms if job.is_per_slot else []) for job in self.jobs)
-        return short_digest(ascii(jobs))
+        jobs = [(job.state.job, job.rule, job.holds.causes, job.is_per_slot and job.ends_ms) for job in self.jobs]
+        return short_digest(ascii(sorted(jobs)))
 
     def groups(self) -> list[list[JobPlan]]:
         """Return a group for each job in code, and one for the jobs of each handler that are treated alike."""
         groups = defaultdict(list)
         for job in self.jobs:
             handler = job.state.facts.handler
-            groups[handler is not None, handler or job.state.job, job.rule, job.waits_for or ""].append(job)
+            treatment = job.rule, job.holds.job or "", job.waits_for or ""
+            groups[handler is not None, handler or job.state.job, treatment].append(job)
         return [groups[key] for key in sorted(groups)]
 
 
@@ -124,71 +65,45 @@ def plan_repair(store: Storage, selection: Selection, timeout: float) -> RepairP
     plan = RepairPlan(selection)
     fleet = read_fleet(store, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    for names in batched(selection.candidates(store, timeout), JOBS_PER_QUERY):
-        states = []
-        for name, state in store.job_states(names, 1, timeout).items():
-            if not isinstance(state, JobState):
-                plan.errors.add(name, state)
-            elif selection.matches(state) and find_obstacle(state) is None:
-                states.append(state)
-        for review in read_reviews(store, states, SEARCHED_RUNS, timeout):
-            if (job := _plan_job(store, _without_tracebacks(review), fleet, now_ms, timeout)) is not None:
-                plan.jobs.append(job)
+    for review in review_selected(store, plan, timeout):
+        if (job := read_job_plan(store, review, fleet, now_ms, timeout)) is not None:
+            plan.jobs.append(job._replace(waits_for=find_wait(store, job.state, fleet, now_ms) if job.calls else None))
     return plan
 
 
-def _without_tracebacks(review: repairs.Review) -> repairs.Review:
-    """A plan keeps every job's review, and each has up to 100 failures."""
-    return review._replace(
-        failures=[run._replace(checkpoint=None) for run in review.failures],
-        open_failures=[run._replace(checkpoint=None) for run in review.open_failures],
-    )
+def read_job_plan(store: Storage, review: Review, fleet: Fleet, now_ms: int, timeout: float) -> JobPlan | None:
+    """Return a job's plan. This reads history only for a function without `ctx` that may have succeeded since."""
+    plan = plan_job(review, fleet, now_ms)
+    newest = review.state.newest
+    if plan is None or plan.rule != "no-context" or (newest is not None and newest.slot_ms in plan.failed_ms):
+        return plan
+    return after_success(plan, read_last_success(store, review.state, timeout))
 
 
-def _plan_job(store: Storage, review: repairs.Review, fleet: Fleet, now_ms: int, timeout: float) -> JobPlan | None:
-    state = review.state
-    failed_ms = sorted(one for one in review.failed_slots_ms(now_ms) if not lost_slots.is_lost(state, one))
-    if not failed_ms and not state.facts.lost:
-        return JobPlan(review, [], "not-missing") if state.facts.has_failed and not state.unfinished else None
-    held_ms = frozenset(ms for ms in find_held_ms(review, fleet) if ms in failed_ms or lost_slots.is_lost(state, ms))
-    plan = JobPlan(review, failed_ms, _choose_rule(state, fleet), held_ms)
-    if plan.rule == "no-context":
-        success = read_last_success(store, state, timeout)
-        if success is not None and repairs.done_until_ms(success) > max(plan.ends_ms):
-            return plan._replace(rule="succeeded-since", held_ms=frozenset())
-    wait = find_wait(store, state, fleet, now_ms)
-    return plan._replace(waits_for=wait, may_still_run_on=_surviving_runners(review, fleet))
+def review_selected(store: Storage, plan: RepairPlan, timeout: float) -> Iterator[Review]:
+    """Review the jobs that a plan selects, and add the errors of unreadable ones to it."""
+    for names in batched(plan.selection.candidates(store, timeout), JOBS_PER_QUERY):
+        states: list[JobState] = []
+        failure_count = 0
+        for name, state in store.job_states(names, 1, timeout).items():
+            if not isinstance(state, JobState):
+                plan.errors.add(name, state)
+            elif plan.selection.matches(state):
+                states.append(without_traceback(state))
+                failure_count += len(state.facts.failure_slots)
+            if failure_count >= MAX_FAILURES_PER_READ:
+                yield from read_reviews(store, states, SEARCHED_RUNS, timeout)
+                states, failure_count = [], 0
+        yield from read_reviews(store, states, SEARCHED_RUNS, timeout)
 
 
-def _surviving_runners(review: repairs.Review, fleet: Fleet) -> frozenset[str]:
-    """Return the instances that have outlived their interrupted runs, as after a hang. A restart may keep the name."""
-    return frozenset(
-        instance.name
-        for run in review.open_failures
-        if run.status == "interrupted"
-        for instance in fleet.running
-        if instance.name == run.runner and to_ms(instance.since) < run.lease_end_ms - run.lease_ms
-    )
+def without_traceback(state: JobState) -> JobState:
+    """Drop the traceback, logs and result of a job's newest run. A repair keeps the state of each of its jobs."""
+    return state if state.newest is None else state._replace(newest=state.newest._replace(checkpoint=None))
 
 
-def _choose_rule(state: JobState, fleet: Fleet) -> Rule:
-    if repairs.is_one_off(state):
-        return "one-off"
-    if state.facts.handler is None:
-        if repairs.has_covers_missed(state):
-            return "covers-missed"
-        return "no-context" if state.facts.ignores_slot else "each-slot"
-    kind = fleet.kind_of_handler(state.facts.handler)
-    if kind == "no-context-with-kwargs":
-        definition = current_definition(state)
-        return "no-context" if definition is not None and definition.kwargs else "each-slot"
-    if kind == "covers-missed":
-        return "covers-missed"
-    return "no-context" if kind == "no-context" else "each-slot"
-
-
-def find_wait(store: Storage, state: JobState, fleet: Fleet, now_ms: int) -> Wait | None:
-    """Return what keeps a job's reruns from starting for an unknown time, if anything."""
+def find_wait(store: Storage, state: JobState, fleet: Fleet, now_ms: int, since_ms: int = MIN_TIME_MS) -> Wait | None:
+    """Return what keeps a job's reruns from starting for an unknown time, given when they were first queued."""
     facts = state.facts
     if is_paused(facts, fleet.handler_pauses.get(facts.handler or ""), now_ms):
         return "pause"
@@ -200,19 +115,16 @@ def find_wait(store: Storage, state: JobState, fleet: Fleet, now_ms: int) -> Wai
         has_instance = store._local_jobs.can_run(state.job, facts.handler)  # It may not be registered yet.
     if not has_instance or facts.unrunnable_cause is not None:
         return "instance"
-    # A backup needs less than a lease for a takeover.
-    return "takeover" if any(now_ms > run.lease_end_ms + run.lease_ms for run in state.unfinished) else None
-
-
-def read_runs(store: Storage, job: str, limit: int, timeout: float) -> list[Record]:
-    """Return a job's latest runs, or none if one of them is malformed."""
-    (response,) = store.send_batch([ListRuns(job, limit)], timeout)
-    return list(unless_malformed(response) or ())
+    return "takeover" if any(is_abandoned(run, now_ms, since_ms) for run in state.unfinished) else None
 
 
 def read_last_success(store: Storage, state: JobState, timeout: float) -> Record | None:
     """Return the job's last successful run of any kind."""
     if state.newest is None or state.newest.status == "success":
         return state.newest
-    successes = (run for run in read_runs(store, state.job, SEARCHED_RUNS, timeout) if run.status == "success")
+    for limit in (_RECENT_RUNS, SEARCHED_RUNS):
+        runs = unless_malformed(store.send_batch([ListRuns(state.job, limit)], timeout)[0]) or ()
+        successes = [run for run in runs if run.status == "success"]
+        if successes or len(runs) < limit:
+            break
     return max(successes, key=lambda run: run.slot_ms, default=None)

@@ -86,7 +86,9 @@ def _dismiss_one(store: Store, args: argparse.Namespace) -> ExitCode:
     if job.queued_reruns:
         print_text(f"It still has {pluralize(job.queued_reruns, 'queued rerun')}, which will run.")
     if job.failed_slots:
-        print_failed_slots({job.name: job.failed_slots})
+        print_failed_slots({job.name: job.failed_slots}, [job.name] if job.needs_rerun else [])
+    if job.lost and args.all_failures:  # A slot can be both failed and lost.
+        print_text(f"It still lists {format_slot_count(sum(lost.count for lost in job.lost), 'lost slot')}.")
     return ExitCode.SUCCESS
 
 

@@ -4,7 +4,7 @@ Errors that differ only in numbers, addresses or quoted values form one group, a
 status has its own group. QUEUED counts the jobs that wait for a rerun. To rerun a group, pass its error or a part of it
 to `leaselib rerun --missing --error`.
 
-Below the table are the jobs in code whose failed slots still need a rerun, even if a later run has succeeded.
+Below the table are the jobs in code whose failed slots are still listed, even if a later run has succeeded.
 
 Exit codes: 0 on success, even if jobs have failed; 1 if the store is unavailable.
 """
@@ -15,11 +15,9 @@ import argparse
 from datetime import datetime
 
 from leaselib._monitoring.display import UNLISTED_FAILURES
-from leaselib._monitoring.failed_slots import failed_slots_in_code
+from leaselib._monitoring.failed_slots import failed_slots_in_code, jobs_that_need_rerun
 from leaselib._monitoring.failures import FailureGroup, failure_groups
 from leaselib._monitoring.listing import JobListing
-from leaselib._operations.repair.plan import plan_repair
-from leaselib._operations.selection import Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
@@ -47,7 +45,8 @@ def run(args: argparse.Namespace) -> ExitCode:
         report = failure_groups(listing, handler=args.handler)
         total = listing.count("failed") if report.capped else report.examined
         failed_slots = failed_slots_in_code(listing) if args.handler is None else {}
-        to_rerun = _stored_jobs_to_repair(listing, report.groups[: args.limit])
+        to_rerun = jobs_that_need_rerun(listing, failed_slots)
+        stored_jobs = _stored_jobs_to_repair(listing, report.groups[: args.limit])
         has_stored_jobs = listing.count("all") != listing.count("code")
     now = from_ms(listing.now_ms)
     shown = report.groups[: args.limit]
@@ -66,18 +65,18 @@ def run(args: argparse.Namespace) -> ExitCode:
     if report.capped:
         rerun = suggest_command("rerun --missing")
         print_text(f"This covers the first {report.examined:,} of {total} failed jobs. {rerun} covers all.")
-    print_failed_slots(failed_slots, to_rerun, args.handler)
+    print_failed_slots(failed_slots, to_rerun, stored_jobs, args.handler)
     if has_stored_jobs:
         print_text(f"{UNLISTED_FAILURES} Its row in {suggest_command('status', handler=args.handler)} shows them.")
     return ExitCode.SUCCESS
 
 
 def _stored_jobs_to_repair(listing: JobListing, groups: list[FailureGroup]) -> list[str]:
-    """Return some of the jobs for which a repair would do anything. It would not after a cancelled or an extra run."""
+    """Return some of the jobs for which a repair would make a call."""
     unqueued = (group for group in groups if group.handler and group.queued < len(group.jobs))
     names = [job for group in unqueued for job in group.jobs[:SAMPLED_JOBS_PER_GROUP]]
-    plan = plan_repair(listing.store, Selection(state="missing", names=names), listing.timeout)
-    return [job.state.job for job in plan.jobs if job.rule != "not-missing"]
+    to_rerun = jobs_that_need_rerun(listing, names)
+    return [name for name in names if name in to_rerun]
 
 
 def _row(group: FailureGroup, now: datetime) -> Row:

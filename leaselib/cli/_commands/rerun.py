@@ -1,25 +1,18 @@
-"""Repair the failed and lost slots, or run a job again for one slot.
+"""Repair the failed and lost slots with --missing, or run a job again for one slot.
 
-With --missing, the command prints a plan with a row for each job or handler, asks on a terminal unless you pass --yes,
-and waits for the outcomes. JOB, --handler, --prefix and --error narrow the plan. It leaves out extra runs and cancelled
-runs, calls a function without ctx at most once, and leaves a job after three failures in a row. For a paused job, a job
-without an instance, or with --detach, it queues up to 40 reruns and does not wait. It is safe to interrupt and repeat.
+With --missing, the command prints a plan with a row for each job or handler, and then waits for the outcomes. In a
+terminal, it first asks for confirmation, unless you pass --yes. JOB, --handler, --prefix and --error narrow the plan.
+The plan leaves out extra runs, cancelled work and work whose call is still hung, and calls a function without ctx at
+most once. The command leaves a job after three failures in a row. For a paused job, for a job without an instance, or
+with --detach, it queues up to 40 reruns and does not wait. It is safe to interrupt and repeat.
 
-The handler receives the original scheduled time as `ctx.slot`. The original run stays unchanged, and
-`leaselib runs URL JOB SLOT` shows the link between the two. Ctrl-C stops waiting but does not cancel the run.
+With only JOB, the command reruns SLOT and waits for the result. This also works for a slot that a plan leaves out. The
+handler receives the original scheduled time as `ctx.slot`. A job with covers_missed=True gets one extra run instead.
+Ctrl-C stops waiting but does not cancel the run.
 
-A job with covers_missed=True gets one extra run instead, which does all of its missing work. Only the last try
-of a one-off is rerun, and only if no further try is waiting.
-
-With --failed, --all-failures, --lost or only a selector, the command shows no plan. It queues a rerun for each slot and
-exits. A job's reruns start oldest first as workers become free, also after a restart, but not while the job or its
-handler is paused. Repeating the command does not queue a slot twice, nor one that has succeeded. Unless a recurring
-job has overlap="allow", it skips the slots that come due while one of its reruns is running. The command warns about
-this before it queues anything. On a terminal, --lost then asks whether to continue, unless you pass --yes.
-
-A job's queue holds 40 reruns. With --follow, --lost keeps refilling it until each lost slot has been tried once. It is
-safe to interrupt and repeat that command. A slot whose rerun fails stays listed as lost. The summary names the
-slots that were skipped meanwhile.
+The older flags --failed, --all-failures and --lost show no plan. They queue a rerun for each slot that they select,
+even for a function without ctx, up to 40 for each job, and exit. A selector without any flag means --failed. With
+--follow, --lost waits until each lost slot has been tried once.
 
 Exit codes: 0 if the reruns were queued, or the rerun succeeded or, with --detach, is running; 1 if it failed or did not
 start in time, if --missing or --follow could not repair or queue a slot, if SLOT is not a past slot of the job, if the
@@ -30,11 +23,13 @@ from __future__ import annotations
 
 import argparse
 from dataclasses import replace
+from functools import partial
 
+from leaselib._model.records import JobState
 from leaselib._model.repairs import is_repaired_by_one_run
 from leaselib._monitoring.display import describe_left_out, pluralize
-from leaselib._monitoring.failed_slots import failed_slots_in_code
-from leaselib._monitoring.failures import has_error, read_failure
+from leaselib._monitoring.failed_slots import failed_slots_in_code, jobs_that_need_rerun
+from leaselib._monitoring.failures import has_error, has_open_error, read_failure
 from leaselib._monitoring.listing import JobListing
 from leaselib._operations.bulk import BulkResult
 from leaselib._operations.selection import Selection
@@ -44,9 +39,8 @@ from leaselib.cli._advice import print_failed_slots
 from leaselib.cli._bulk import bulk_actions, describe_no_match, read_selectors, report_errors
 from leaselib.cli._follow import add_follow_arguments, follow_run
 from leaselib.cli._interaction import agrees
-from leaselib.cli._long_repair import follow_lost_slots
-from leaselib.cli._missing_work import repair_missing_work
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
+from leaselib.cli._repair import follow_lost_slots, repair_missing_work
 from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 from leaselib.stores import Store
@@ -98,7 +92,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--error",
         metavar="TEXT",
-        help="Select the jobs whose error contains this text. A * stands for a value, as in `leaselib failures`.",
+        help="Select the jobs whose last error contains this text, or with --missing, the error of any failed slot. "
+        "A * stands for a value, as in `leaselib failures`.",
     )
     _arguments.add_yes(parser)
     add_follow_arguments(parser)
@@ -110,9 +105,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         if args.job is not None:
             require_job(store, args.job, args.timeout)
         if selection is not None and args.error is not None:
-            selection = replace(
-                selection, where=lambda job: has_error(read_failure(store, job, args.timeout), args.error)
-            )
+            selection = replace(selection, where=partial(_has_error, store, args))
         if selection is not None and selection.state == "missing":
             return repair_missing_work(store, selection, args)
         if selection is not None:
@@ -126,6 +119,12 @@ def run(args: argparse.Namespace) -> ExitCode:
         elif not args.json:
             print_text(f"Job {args.job} has covers_missed=True, so one extra run does its missing work.")
         return follow_run(store, started, args)
+
+
+def _has_error(store: Store, args: argparse.Namespace, job: JobState) -> bool:
+    if args.state == "missing":
+        return has_open_error(store, job, args.error, args.timeout)
+    return has_error(read_failure(store, job, args.timeout), args.error)
 
 
 def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
@@ -142,7 +141,8 @@ def _queue_reruns(store: Store, selection: Selection, args: argparse.Namespace) 
         result = bulk.rerun(selection)
     _print_result(result, selection, as_json=args.json)
     if selection == Selection(state="failed") and not args.json:
-        print_failed_slots(failed_slots_in_code(listing))
+        failed_slots = failed_slots_in_code(listing)
+        print_failed_slots(failed_slots, jobs_that_need_rerun(listing, failed_slots))
     elif selection.state == "failed" and not result.matched and not args.json:
         print_text("To rerun the failed slots of a job that has succeeded since, use --missing instead.")
     if result.runs and not listing.fleet.running:

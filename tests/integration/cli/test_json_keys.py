@@ -22,7 +22,7 @@ STATUS = (
 JOB = (
     "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted "
     "failed blocked_since hung_on definitions_differ handler kwargs handler_missing finished "
-    "last_error overdue_cause lost failed_slots queued_reruns handler_paused"
+    "last_error overdue_cause lost failed_slots needs_rerun queued_reruns handler_paused"
 )
 INSTANCE = "name version workers since seen alive jobs handlers stopped busy_workers hung blocked"
 OVERRIDE = "since by why until schedule"

@@ -151,10 +151,13 @@ def test_paused_job_gets_what_its_queue_holds(open_shop, lost, queued, code):
 
 
 @both_kinds
-def test_displaced_slots_are_announced_and_rerun(open_shop, kind):
+def test_repair_names_the_slots_that_it_displaces_and_leaves_them_to_the_next(open_shop, kind):
     shop = open_shop(4, kind)
     shop.duration = 200
-    assert "Also rerunning 2 slots of job" in shop.repair()
+    assert "Job job lost 2 current slots during the repair" in shop.repair()
+    assert (len(shop.calls), shop.missing) == (4, 2)
+    shop.duration = 0
+    assert "2 done" in shop.repair()
     assert len(set(shop.calls)) == len(shop.calls) == 6
 
 
@@ -165,13 +168,6 @@ def test_slots_that_queued_calls_displace_are_listed(open_shop):
     shop.simulation.advance(minutes=8)
     assert (len(shop.calls), shop.missing) == (1, 1)
     assert "a rerun or an extra run was in the way" in shop.command("runs", "job")
-
-
-def test_displaced_slots_are_printed_once_their_number_stops_shrinking(open_shop):
-    shop = open_shop(1)
-    shop.duration = 590
-    assert "lost 1 current slot" in shop.repair()
-    assert len(shop.calls) == 2
 
 
 def test_cancelled_run_is_repeated_only_by_name(open_shop):

@@ -3,15 +3,11 @@
 import pytest
 
 from leaselib._model import repairs
+from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, run_requests_of
-from leaselib._operations.repair import queueing
-from leaselib._operations.repair.queueing import (
-    MAX_QUEUED_RERUNS,
-    MIN_RETENTION_MS,
-    RerunPlanner,
-    plan_drop,
-    plan_queue,
-)
+from leaselib._operations.repair.job_repair import JobRepair
+from leaselib._operations.repair.older_flags import select_work
+from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, MIN_RETENTION_MS, plan_drop, plan_queue
 from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, run, stored_job
 
 HISTORY = [run(M, "failed"), run(2 * M, "failed"), run(9 * M, "failed", rerun_of=4 * M)]
@@ -45,12 +41,13 @@ FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_m
         ("lost", job(lost=[UNKNOWN, lost(3, 3)]), [3], "schedule"),
     ],
 )
-def test_planner_queues_the_slots_that_need_a_rerun(monkeypatch, selected, state, minutes, cause):
-    monkeypatch.setattr(queueing, "read_review", lambda store, state, timeout: repairs.review(state, HISTORY))
-    planner = RerunPlanner(None, 1, selected)
-    change = planner.plan(state, NOW)
+def test_older_flag_queues_the_slots_that_need_a_rerun(selected, state, minutes, cause):
+    review = repairs.review(state, HISTORY)
+    repair = JobRepair(select_work(review, selected, Fleet([]), NOW))
+    change = repair.next_change(review.state, set(review.failed_slots_ms(NOW)), NOW, is_last=True)
+    repair.on_stored()
     slots_ms = [minute * M for minute in minutes]
-    assert planner.choices == {"job": (slots_ms, cause, False)}
+    assert (repair.added, repair.left_out(NOW)) == (len(slots_ms), [cause] if cause else [])
     requests = list(run_requests_of(change.changes).values()) if change else []
     assert requests == [(QUEUED_DEADLINE_MS + turn, None, slot_ms) for turn, slot_ms in enumerate(sorted(slots_ms))]
 

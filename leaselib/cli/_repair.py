@@ -1,35 +1,38 @@
-"""Show the plan of `rerun --missing`, ask, and carry it out."""
+"""Follow a repair: that of `rerun --missing`, which first shows its plan, and that of `rerun --lost --follow`."""
 
 from __future__ import annotations
 
 import argparse
 import math
 import sys
-from collections import Counter
 from contextlib import redirect_stdout
 from datetime import datetime
 
+from leaselib._monitoring.display import describe_left_out, format_slot_count, pluralize
 from leaselib._monitoring.repair_report import (
     NOTHING_MISSING,
     PlanRow,
-    describe_displaced,
     describe_result,
     describe_totals,
+    describe_waits,
     plan_footnotes,
     plan_rows,
 )
 from leaselib._operations.repair.engine import PlannedRepair, RepairResult
-from leaselib._operations.repair.plan import plan_repair
+from leaselib._operations.repair.older_flags import plan_older_flag
+from leaselib._operations.repair.plan import RepairPlan, plan_repair
 from leaselib._operations.selection import Selection
+from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
+from leaselib._util.suggestions import suggest_command
 from leaselib.cli._bulk import describe_no_match, report_errors
 from leaselib.cli._interaction import Progress, agrees, is_interactive
-from leaselib.cli._long_repair import print_overlaps, slots_by_job
 from leaselib.cli._output import ExitCode, print_error, print_json, print_lines, print_text, print_warnings
 from leaselib.cli._table import Row, format_table
 from leaselib.stores import Store
 
 COLUMNS = ("JOB", "CALLS", "MISSING", "SLOTS")
+_FOLLOW_KEYS = ("done", "failed", "overlapped", "errors")
 
 
 def repair_missing_work(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
@@ -44,17 +47,38 @@ def repair_missing_work(store: Store, selection: Selection, args: argparse.Names
         if proceeds:
             if not agrees(args, "Carry out this plan?"):
                 return ExitCode.FAILURE
-            _follow(repair, args)
+            _follow(repair, plan, args)
     result = repair.result
     if args.json:
         print_json({"plan": [row._asdict() for row in rows], "dry_run": args.dry_run, **_encode(result)})
     elif proceeds:
         for text in describe_result(result):
             print_text(text)
-        print_overlaps(result.overlapped)
+        _print_overlaps(result.overlapped)
     code = report_errors(result.errors)
     has_unknown_slots = not args.dry_run and any("schedule" in row.left_out for row in rows)
     return ExitCode.FAILURE if result.failed or result.unqueued or has_unknown_slots else code
+
+
+def follow_lost_slots(store: Store, selection: Selection, args: argparse.Namespace) -> ExitCode:
+    """Try each lost slot of the selected jobs once, and return the command's exit code."""
+    plan = plan_older_flag(store, selection, args.timeout)
+    repair = PlannedRepair(store, plan, actor=args.actor, reason=args.reason, timeout=args.timeout)
+    with redirect_stdout(sys.stderr if args.json else sys.stdout):
+        _follow(repair, plan, args)
+    result = repair.result
+    if args.json:
+        counts = {key: value for key, value in _encode(result).items() if key in _FOLLOW_KEYS}
+        print_json({"matched": len(plan.jobs), **counts, "skipped": result.skipped})
+    elif not plan.jobs:
+        print_text(describe_no_match(selection))
+    else:
+        note = " The failed slots stay listed as lost." if result.failed else ""
+        for text in (f"Reruns: {describe_totals(result)}.{note}", *describe_left_out(result.skipped)):
+            print_text(text)
+        _print_overlaps(result.overlapped)
+    code = report_errors(result.errors)
+    return ExitCode.FAILURE if result.failed or result.skipped else code
 
 
 def _print_plan(store: Store, selection: Selection, rows: list[PlanRow], timeout: float) -> None:
@@ -75,31 +99,41 @@ def _table_row(row: PlanRow, now: datetime) -> Row:
     return Row({"JOB": row.label, "CALLS": row.calls_text, "MISSING": row.missing_text, "SLOTS": period}, row.notes)
 
 
-def _follow(repair: PlannedRepair, args: argparse.Namespace) -> None:
+def _follow(repair: PlannedRepair, plan: RepairPlan, args: argparse.Namespace) -> None:
     result = repair.result
-    announced: Counter[str] = Counter()
+    calls = sum(job.calls for job in plan.jobs)
 
     def on_round() -> None:
-        for job, slots_ms in result.displaced.items():
-            if len(slots_ms) > announced[job]:
-                progress.clear()
-                print_text(describe_displaced(job, len(slots_ms) - announced[job]))
-                announced[job] = len(slots_ms)
-        progress.show(describe_totals(result))
+        left = format_slot_count(max(0, calls - result.tried), "call")
+        progress.show(" ".join([f"{describe_totals(result)}, {left} left.", *describe_waits(result.waiting)]))
 
     try:
         with Progress() as progress:
             repair.run(0 if args.detach else math.inf, on_round)
     except BaseException:
         print_error(f"Stopped with {describe_totals(result)}. Queued reruns still run. Repeat the command to continue.")
-        print_overlaps(result.overlapped)
+        _print_overlaps(result.overlapped)
         raise
 
 
+def _print_overlaps(overlapped: dict[str, set[int]]) -> None:
+    for job, slots_ms in overlapped.items():
+        print_text(
+            f"Job {job} lost {pluralize(len(slots_ms), 'current slot')} during the repair. To rerun that work too, use "
+            f"{suggest_command('rerun --missing', job)}."
+        )
+
+
 def _encode(result: RepairResult) -> dict[str, object]:
-    return vars(result) | {
+    return {
+        "done": result.done,
         "failed": result.failed.total(),
-        "displaced": slots_by_job(result.displaced),
-        "overlapped": slots_by_job(result.overlapped),
+        "queued": result.queued,
+        "dismissed": result.dismissed,
+        "given_up": result.given_up,
+        "waiting": result.waiting,
+        "unqueued": result.unqueued,
+        "displaced": {},  # A repair adds no slots to its plan. Scripts may read this key.
+        "overlapped": {job: sorted(map(from_ms, slots_ms)) for job, slots_ms in result.overlapped.items()},
         "errors": result.errors.count,
     }

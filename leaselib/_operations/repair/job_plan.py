@@ -1,0 +1,214 @@
+"""Decide, without I/O, which calls the repair of one job makes."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator, Mapping
+from itertools import takewhile
+from typing import Literal, NamedTuple
+
+from leaselib._model import lost_slots, repairs, run_requests
+from leaselib._model.fleet import Fleet
+from leaselib._model.records import JobState, Record
+from leaselib._model.repairs import Review
+from leaselib._model.rules import MAX_KEPT_FAILURES, MIN_TIME_MS
+from leaselib._model.slots import is_waiting_one_off
+from leaselib._operations.put_planning import current_definition
+from leaselib._util.clock import to_ms
+
+Rule = Literal["each-slot", "one-off", "covers-missed", "no-context", "succeeded-since", "not-missing"]
+"""Why a job gets its number of calls."""
+Wait = Literal["pause", "instance", "takeover", "run"]
+"""What must happen before a job's queued reruns can start."""
+Hold = Literal["cancelled", "hung"]
+"""Why work is rerun only by name: an operator has stopped it, or an earlier call may still do it."""
+
+
+class Holds(NamedTuple):
+    """The work that a repair leaves out: single slots, or the whole job if any of its calls does the same work."""
+
+    slots: Mapping[int, Hold] = {}
+    job: Hold | None = None
+
+    @property
+    def causes(self) -> list[str]:
+        return sorted({self.job} if self.job else set(self.slots.values()))
+
+
+class JobPlan(NamedTuple):
+    """What a repair does for one job.
+
+    Attributes:
+        state: The job when the plan was made. Slots that fail or are lost later are not part of the plan.
+        failed_ms: The failed slots, oldest first.
+        includes_lost: Whether the plan also covers the lost slots. `failed_ms` then has none of them.
+        tried_ms: The slot whose rerun failed last. The reruns begin after it, so that it blocks no others.
+        omissions: Why other work than `holds` is left out, as keys of `BulkResult.skipped`.
+        dead_run_ms: The slot of a run whose instance has died. An instance continues it before it starts a rerun.
+        may_still_run_on: The running instances that began a missing slot and never reported its end.
+    """
+
+    state: JobState
+    rule: Rule
+    failed_ms: list[int]
+    includes_lost: bool = True
+    tried_ms: int = MIN_TIME_MS
+    holds: Holds = Holds()
+    omissions: tuple[str, ...] = ()
+    dead_run_ms: int | None = None
+    waits_for: Wait | None = None
+    may_still_run_on: frozenset[str] = frozenset()
+
+    @property
+    def ends_ms(self) -> list[int]:
+        """The failed slots, and both ends of each range of lost slots."""
+        ranges = self.state.facts.lost if self.includes_lost else []
+        return [*self.failed_ms, *(end for lost in ranges for end in (lost.first_ms, lost.last_ms))]
+
+    @property
+    def is_per_slot(self) -> bool:
+        """Whether each missing slot gets a call. A one-off can have lost slots from when it recurred."""
+        return self.rule in ("each-slot", "one-off")
+
+    @property
+    def calls(self) -> int:
+        """The number of calls. A long range is counted only up to `MAX_SKIP_COUNT`."""
+        if next(self.slots_ms(), None) is None:
+            return 0
+        reruns = 1
+        if self.is_per_slot:
+            lost = lost_slots.count_known(self.state) if self.includes_lost else 0
+            reruns = max(1, len(self.failed_ms) + lost - len(self.holds.slots))
+        return reruns + (self.dead_run_ms is not None)
+
+    @property
+    def left_out(self) -> list[str]:
+        """Why the calls do not cover all missing work, as keys of `BulkResult.skipped`."""
+        return [*self.omissions, *self.holds.causes]
+
+    def slots_ms(self) -> Iterator[int]:
+        """Yield the slots to rerun, in order."""
+        if self.holds.job or self.rule in ("succeeded-since", "not-missing"):
+            return
+        if not self.is_per_slot:
+            yield max(self.ends_ms)
+            return
+        yield from self._slots_after(self.tried_ms)
+        yield from takewhile(lambda slot_ms: slot_ms <= self.tried_ms, self._slots_after(MIN_TIME_MS))
+
+    def needs_rerun(self, now_ms: int) -> bool:
+        """Return whether the plan has a call that is neither queued nor running."""
+        active_ms = run_requests.slots_being_rerun(self.state, now_ms)
+        if active_ms and not self.is_per_slot:
+            return False
+        return any(slot_ms not in active_ms for slot_ms in self.slots_ms())
+
+    def _slots_after(self, after_ms: int) -> Iterator[int]:
+        failed_ms = [slot_ms for slot_ms in self.failed_ms if slot_ms > after_ms]
+        lost_ms = lost_slots.oldest_first(self.state, after_ms) if self.includes_lost else ()
+        return (slot_ms for slot_ms in heapq.merge(failed_ms, lost_ms) if slot_ms not in self.holds.slots)
+
+
+def plan_job(review: Review, fleet: Fleet, now_ms: int) -> JobPlan | None:
+    """Return a job's plan, or None if it has nothing to show. Pass a `no-context` plan on to `after_success`."""
+    state = review.state
+    if find_obstacle(state) is not None:
+        return None
+    failed_ms = sorted(one for one in review.failed_slots_ms(now_ms) if not lost_slots.is_lost(state, one))
+    if not failed_ms and not state.facts.lost:
+        return JobPlan(state, "not-missing", []) if state.facts.has_failed and not state.unfinished else None
+    plan = JobPlan(state, choose_rule(state, fleet), failed_ms, tried_ms=last_tried_ms(review))
+    holds = find_holds(plan, review, fleet)
+    omissions = {"older": lacks_older_failures(review), "schedule": lost_slots.has_unknown_slots(state)}
+    return plan._replace(
+        holds=holds if plan.is_per_slot else Holds(job=holds.job),
+        omissions=tuple(cause for cause, applies in omissions.items() if applies and plan.is_per_slot),
+        dead_run_ms=_dead_run_ms(plan, now_ms),
+        may_still_run_on=_surviving_runners(review, fleet),
+    )
+
+
+def after_success(plan: JobPlan, success: Record | None) -> JobPlan:
+    """Return the plan of a function without `ctx`, given its last success."""
+    if success is not None and repairs.done_until_ms(success) > max(plan.ends_ms):
+        return JobPlan(plan.state, "succeeded-since", plan.failed_ms)
+    return plan
+
+
+def find_obstacle(state: JobState) -> str | None:
+    """Return why no rerun of a job may be queued, if so."""
+    if state.facts.is_removed:
+        return "removed"
+    return "waiting" if is_waiting_one_off(state) else None
+
+
+def choose_rule(state: JobState, fleet: Fleet) -> Rule:
+    """Return the rule for a job that has missing work. Only the instances know the function of a stored job."""
+    if repairs.is_one_off(state):
+        return "one-off"
+    if state.facts.handler is None:
+        if repairs.has_covers_missed(state):
+            return "covers-missed"
+        return "no-context" if state.facts.ignores_slot else "each-slot"
+    kind = fleet.kind_of_handler(state.facts.handler)
+    if kind == "no-context-with-kwargs":
+        definition = current_definition(state)
+        return "no-context" if definition is not None and definition.kwargs else "each-slot"
+    if kind == "covers-missed":
+        return "covers-missed"
+    return "no-context" if kind == "no-context" else "each-slot"
+
+
+def find_holds(plan: JobPlan, review: Review, fleet: Fleet) -> Holds:
+    """Return the work of a plan that was cancelled, or whose call is still hung."""
+    state, ends_ms = plan.state, plan.ends_ms
+    hung_ms = fleet.hung_slots_ms(state.job)
+    stopped: dict[int, Hold] = dict.fromkeys(review.cancelled_ms(), "cancelled")
+    stopped.update(dict.fromkeys(hung_ms, "hung"))
+    slots = {
+        slot_ms: hold
+        for slot_ms, hold in stopped.items()
+        if slot_ms in plan.failed_ms or (plan.includes_lost and lost_slots.is_lost(state, slot_ms))
+    }
+    if not ends_ms or choose_rule(state, fleet) == "each-slot":
+        return Holds(slots)
+    # All calls of this job do the same work. A cancellation counts until further work goes missing.
+    if any(slot_ms >= min(ends_ms) for slot_ms in hung_ms):
+        return Holds(slots, "hung")
+    cancelled = [run for run in (*review.failures, *state.unfinished) if run.was_cancelled or run.cancel_request]
+    return Holds(slots, "cancelled" if any(run.slot_ms >= max(ends_ms) for run in cancelled) else None)
+
+
+def last_tried_ms(review: Review) -> int:
+    """Return the slot whose rerun failed last."""
+    return next((run.original_ms for run in reversed(review.failures) if run.rerun_of_ms is not None), MIN_TIME_MS)
+
+
+def lacks_older_failures(review: Review) -> bool:
+    """Return whether a job may have failed slots that its record no longer keeps."""
+    kept_count = len(review.state.facts.failure_slots)
+    is_incomplete = kept_count == MAX_KEPT_FAILURES or len(review.failures) < kept_count
+    return is_incomplete and not repairs.is_repaired_by_one_run(review.state)
+
+
+def is_abandoned(run: Record, now_ms: int, since_ms: int = MIN_TIME_MS) -> bool:
+    """Return whether an unfinished run has waited for a takeover for a whole lease. A backup needs less."""
+    return now_ms > max(run.lease_end_ms, since_ms) + run.lease_ms
+
+
+def _dead_run_ms(plan: JobPlan, now_ms: int) -> int | None:
+    if plan.rule == "no-context":
+        return None  # That run is the one call.
+    runs = (run for run in plan.state.unfinished[-1:] if run.rerun_of_ms is None and run.cancel_request is None)
+    return next((run.slot_ms for run in runs if is_abandoned(run, now_ms)), None)
+
+
+def _surviving_runners(review: Review, fleet: Fleet) -> frozenset[str]:
+    """Return the instances that have outlived their interrupted runs, as after a hang. A restart may keep the name."""
+    return frozenset(
+        instance.name
+        for run in review.open_failures
+        if run.status == "interrupted"
+        for instance in fleet.running
+        if instance.name == run.runner and to_ms(instance.since) < run.lease_end_ms - run.lease_ms
+    )

@@ -1,0 +1,82 @@
+"""Select the work for `rerun --failed`, `--all-failures` and `--lost`.
+
+Unlike `--missing`, each flag covers only a part of the list, and gives each slot a call even if the function takes no
+`ctx`. Their plans are not shown, but the same engine carries them out.
+"""
+
+from __future__ import annotations
+
+from leaselib._model import lost_slots, repairs, run_requests
+from leaselib._model.fleet import Fleet
+from leaselib._model.repairs import Review
+from leaselib._operations.repair.job_plan import (
+    JobPlan,
+    find_holds,
+    find_obstacle,
+    lacks_older_failures,
+    last_tried_ms,
+)
+from leaselib._operations.repair.plan import RepairPlan, review_selected
+from leaselib._operations.selection import SelectedState, Selection
+from leaselib._operations.storage import Storage, read_fleet
+from leaselib._util.clock import to_ms
+
+
+def plan_older_flag(store: Storage, selection: Selection, timeout: float) -> RepairPlan:
+    """Return the plan for a selection whose state is `failed`, `failures` or `lost`. It has every selected job."""
+    plan = RepairPlan(selection, tries_all=True)
+    fleet = read_fleet(store, timeout)
+    now_ms = to_ms(store.now(timeout=timeout))
+    for review in review_selected(store, plan, timeout):
+        plan.jobs.append(select_work(review, selection.state, fleet, now_ms))
+    return plan
+
+
+def select_work(review: Review, selected: SelectedState | None, fleet: Fleet, now_ms: int) -> JobPlan:
+    """Return the plan of one job."""
+    if cause := find_obstacle(review.state):
+        return _plan(review, [], cause)
+    select = {"failed": _last_failure, "failures": _all_failures, "lost": _lost_slots}[selected or "failed"]
+    plan = select(review, now_ms)
+    return plan._replace(holds=find_holds(plan, review, fleet))
+
+
+def _last_failure(review: Review, now_ms: int) -> JobPlan:
+    if run_requests.pending(review.state, now_ms):
+        return _plan(review, [], "queued")
+    if review.state.unfinished:
+        return _plan(review, [], "running")
+    slots_ms = review.failed_slots_ms(now_ms)
+    if not slots_ms or not review.state.facts.has_failed:
+        return _plan(review, [], _why_none(review))
+    return _plan(review, slots_ms[-1:], "earlier" if len(slots_ms) > 1 else None)
+
+
+def _all_failures(review: Review, now_ms: int) -> JobPlan:
+    slots_ms = sorted({*review.failed_slots_ms(now_ms), *lost_slots.failed_ms(review.state)})
+    if not slots_ms:
+        return _plan(review, [], _why_none(review))
+    return _plan(review, slots_ms, "older" if lacks_older_failures(review) else None)
+
+
+def _lost_slots(review: Review, _now_ms: int) -> JobPlan:
+    state = review.state
+    if repairs.has_covers_missed(state):  # One run does the work of all.
+        return _plan(review, [lost.last_ms for lost in state.facts.lost[-1:]], None)
+    return _plan(review, [], "schedule" if lost_slots.has_unknown_slots(state) else None)._replace(includes_lost=True)
+
+
+def _why_none(review: Review) -> str | None:
+    """Return why a selected job has no failure to rerun, or None if that needs no explanation."""
+    state = review.state
+    if not state.facts.has_failed:
+        return "deleted" if lacks_older_failures(review) else None
+    if state.unfinished:
+        return "running"
+    return "extra" if review.failures else "deleted"
+
+
+def _plan(review: Review, slots_ms: list[int], cause: str | None) -> JobPlan:
+    omissions = () if cause is None else (cause,)
+    tried_ms = last_tried_ms(review)
+    return JobPlan(review.state, "each-slot", slots_ms, includes_lost=False, tried_ms=tried_ms, omissions=omissions)
