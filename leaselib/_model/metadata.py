@@ -59,8 +59,9 @@ class JobMetadata(TypedDict, total=False):
         retention: For a stored job, the milliseconds from the claim of its last slot until it expires.
         startup: The slot that instances share for the `run_on_start` run. Stores do not interpret it.
         changed: When a job in code got its schedule in place of another, or was removed with `Scheduler.remove`.
-        lost: The fields of the most recent `LostSlots`, oldest first.
-        lost_at: When `lost` last got an entry, plus a millisecond for each removal. Present only while it has one.
+        lost: The fields of each `LostSlots`, oldest first.
+        lost_at: When a slot was last lost, plus a millisecond for each later change of `lost`. Present only with it.
+        done_until: The `repairs.done_until_ms` of a function without `ctx` that finished after its run was closed.
         unrunnable: The fields of an `Unrunnable`.
         ignores_slot: Set if the function that was registered last cannot tell its slots apart. It is no part of the
             definition, which would then differ from that of release 0.6.
@@ -90,6 +91,7 @@ class JobMetadata(TypedDict, total=False):
     changed: int
     lost: list[list[Any]]
     lost_at: int
+    done_until: int
     unrunnable: list[Any]
     ignores_slot: bool
 
@@ -148,15 +150,17 @@ REPAIRED = "repaired"
 LOST_REASONS = ("busy", "missed", "late")
 """The reasons for a skip that nobody intended."""
 FAILED: Final = "failed"
-"""The reason of `LostSlots` that have run and failed, and whose runs the job no longer keeps."""
+CANCELLED: Final = "cancelled"
+FAILURE_REASONS = (FAILED, CANCELLED)
+"""The reasons of the `LostSlots` that have run without success. See `old_failures`."""
 MAX_LOST_ENTRIES = 100
-"""How many separate ranges of lost slots a job lists. The oldest are dropped first."""
+"""How many separate ranges of slots a job lists."""
 MAX_SKIP_COUNT = 1_000
 """Slots are counted up to this limit, so that a clock step of years costs no more than one of minutes."""
 
 
 class LostSlots(NamedTuple):
-    """Consecutive slots that were due but never started, for the reason `busy`, `missed` or `late`, or `FAILED`.
+    """Consecutive slots whose work is missing, for one of the `LOST_REASONS` or `FAILURE_REASONS`.
 
     `schedule` is the `Schedule.describe()` text from which the slots between the two ends follow. Without it, they are
     assumed to follow the job's current schedule.
@@ -167,6 +171,11 @@ class LostSlots(NamedTuple):
     reason: str
     slot_count: int
     schedule: str | None = None
+
+    @property
+    def has_run(self) -> bool:
+        """Whether these are old failures, and not slots that never started."""
+        return self.reason in FAILURE_REASONS
 
     def to_json(self) -> list[object]:
         """Return the stored value."""

@@ -110,8 +110,15 @@ class Record(NamedTuple):
 
     @property
     def was_requested(self) -> bool:
-        """Whether this is a rerun or an extra run. Unlike `reason`, this outlasts a takeover."""
-        return (self.run_input or "").startswith((RERUN_INPUT_PREFIX, EXTRA_INPUT_PREFIX))
+        """Whether this is a rerun or an extra run. Unlike `reason`, this outlasts a takeover and an import."""
+        if self.run_input is not None and self.run_input.startswith((RERUN_INPUT_PREFIX, EXTRA_INPUT_PREFIX)):
+            return True
+        return self.reason == "manual" and self.runner != IMPORT_RUNNER  # Release 0.7 does not mark extra runs.
+
+    @property
+    def is_extra(self) -> bool:
+        """Whether this is an extra run, which does the work of no slot."""
+        return self.was_requested and self.rerun_of_ms is None
 
     @property
     def original_ms(self) -> int:

@@ -7,7 +7,8 @@
 | without `ctx` | a slot, but all calls are alike | with a plan is one rerun, which any success serves |
 | one-off | the job, however often it has put itself again | reruns the last try |
 
-An extra run stands for no slot. A failed one is therefore no missing work, and neither is a cancelled run.
+An extra run does not replace a scheduled run, so a failed one is no missing work. Cancelled work is missing, but is
+rerun only by name.
 
 The record lags behind between the end of a run and the update that records its effect. `review` computes that update.
 An instance stores it, and code that shows, reruns or exports the job applies it to its own copy.
@@ -16,21 +17,23 @@ An instance stores it, and code that shows, reruns or exports the job applies it
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any, NamedTuple
 
 from leaselib._model import lost_slots, registry, rules, run_requests
 from leaselib._model.metadata import (
+    CANCELLED,
     LAST_REQUEST_KEY,
+    MAX_SKIP_COUNT,
     REPAIRED,
     REPETITION_ID_PREFIX,
     SINGLE_CALL_ID_PREFIX,
-    LostSlots,
     RunRequest,
 )
 from leaselib._model.records import IMPORT_RUNNER, JobState, Record
 from leaselib._model.requests import GetRun, ListRuns, Request
 from leaselib._model.rules.jobs import with_changes
-from leaselib._model.slots import has_slot, is_waiting_one_off, schedule_of
+from leaselib._model.slots import is_waiting_one_off, schedule_of
 from leaselib.schedules import At, Schedule
 
 REVIEWED_RUNS = 100
@@ -48,29 +51,34 @@ class Review(NamedTuple):
         failures: The kept failures, oldest run first. Some may be kept only for their tracebacks.
         open_failures: Those whose work is still missing.
         changes: What the stored record lacks.
+        done_until_ms: If the job's function has no `ctx`, the time before which it has done the work of all slots.
     """
 
     state: JobState
     failures: list[Record]
     open_failures: list[Record]
     changes: dict[str, object]
+    done_until_ms: int = rules.MIN_TIME_MS
 
     def failed_slots_ms(self, now_ms: int) -> list[int]:
-        """Return the failed slots that need a rerun. The one that failed last comes last."""
+        """Return the slots of the open failures. The one that failed last comes last."""
         slots_ms = [*(run.original_ms for run in self.open_failures), missed_last_slot_ms(self.state, now_ms)]
         distinct_ms = [slot_ms for slot_ms in dict.fromkeys(reversed(slots_ms)) if slot_ms is not None][::-1]
         return distinct_ms[-1:] if is_repaired_by_one_run(self.state) else distinct_ms
 
     def slots_to_report_ms(self, now_ms: int) -> list[int]:
-        """Return the failed slots to point out, oldest first: those that are neither being rerun nor listed as lost."""
+        """Return the failed slots that are neither being rerun nor lost, oldest first, up to `MAX_SKIP_COUNT`."""
         slots_ms = {run.original_ms for run in self.open_failures}.intersection(self.failed_slots_ms(now_ms))
-        slots_ms -= run_requests.slots_being_rerun(self.state, now_ms)
-        return sorted(slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(self.state, slot_ms))
+        slots_ms = {slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(self.state, slot_ms)}
+        active_ms = run_requests.slots_being_rerun(self.state, now_ms)
+        slots_ms.update(islice(lost_slots.failed_ms(self.state), MAX_SKIP_COUNT + len(active_ms)))
+        return sorted(slots_ms - active_ms)[-MAX_SKIP_COUNT:]
 
     def cancelled_ms(self) -> set[int]:
-        """Return the slots whose last rerun was cancelled. They stay listed, but are rerun only by name."""
-        last_tries = {run.original_ms: run for run in self.failures}
-        return {slot_ms for slot_ms, run in last_tries.items() if run.was_cancelled and run.slot_ms != slot_ms}
+        """Return the slots whose last try was cancelled. If they are listed, they are rerun only by name."""
+        is_cancelled = {lost.first_ms: True for lost in self.state.facts.lost if lost.reason == CANCELLED}
+        is_cancelled |= {run.original_ms: run.was_cancelled for run in self.failures}
+        return {slot_ms for slot_ms, cancelled in is_cancelled.items() if cancelled}
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot needs a rerun."""
@@ -78,14 +86,14 @@ class Review(NamedTuple):
         return lost_slots.is_lost(self.state, slot_ms) or slot_ms in failed_ms
 
     def latest_slot_ms(self, now_ms: int) -> int | None:
-        """Return the latest slot that needs a rerun, whether it failed or was lost."""
-        return max([*self.failed_slots_ms(now_ms), *lost_slots.removable_ends_ms(self.state)], default=None)
+        """Return the latest slot that failed or was lost. A cancelled one counts only if there is no other."""
+        cancelled_ms = self.cancelled_ms()
+        slots_ms = [*self.failed_slots_ms(now_ms), *lost_slots.removable_ends_ms(self.state)]
+        return max(slots_ms, key=lambda slot_ms: (slot_ms not in cancelled_ms, slot_ms), default=None)
 
     def last_error_slot_ms(self) -> int | None:
         """Return the slot that makes the job count as failed. A caller who names the job may repeat it."""
-        if not self.failures or not counts_as_failed(self.state):
-            return None
-        if is_one_off(self.state) and not self.failures[-1].was_cancelled:
+        if not self.failures or not counts_as_failed(self.state) or is_one_off(self.state):
             return None
         return self.failures[-1].original_ms
 
@@ -93,7 +101,10 @@ class Review(NamedTuple):
         """Return the job without the failures whose work is done. An export lacks the history that shows this."""
         if is_waiting_one_off(self.state):
             return self.state
-        return with_changes(self.state, {"failures": [run.slot_ms for run in self.open_failures] or None})
+        if not self.open_failures and not self.state.facts.lost:
+            return with_changes(self.state, {"failures": None, "done_until": None})
+        kept = [run for run in self.failures if run.was_cancelled or run in self.open_failures]
+        return with_changes(self.state, {"failures": [run.slot_ms for run in kept] or None})
 
 
 # The kinds of job
@@ -135,8 +146,10 @@ def single_call_slots_ms(state: JobState) -> list[int]:
 
 
 def done_until_ms(success: Record) -> int:
-    """Return the time before which a function without `ctx` has done the work of all slots. A takeover starts late."""
-    return max(success.slot_ms, success.started_ms)
+    """Return the time before which a function without `ctx` has done the work of all slots, given a success."""
+    if success.attempt == 1 or success.runner == IMPORT_RUNNER:
+        return success.slot_ms
+    return max(success.slot_ms, success.start_of_attempt_ms(success.attempt))  # Slots may have been lost before that.
 
 
 def _serves_single_call(state: JobState, run: Record) -> bool:
@@ -155,17 +168,26 @@ def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
     """Return the requests for the runs that `review` needs: those of ended reruns, and the kept failures.
 
     Once a job has had a manual run, a kept failure may concern work that has succeeded before or since. Only the
-    history shows this, so `searched_runs` of it are read too.
+    history shows this, so `searched_runs` of it are read too. The same holds for the last success of a function
+    without `ctx`.
     """
     newest = state.newest
     slots_ms = {*_ended_reruns_ms(state), *state.facts.failure_slots}
     if newest is not None:
         slots_ms.discard(newest.slot_ms)
     requests: list[Request[Any]] = [GetRun(state.job, slot_ms) for slot_ms in sorted(slots_ms)]
-    has_manual_run = LAST_REQUEST_KEY in state.metadata or (newest is not None and _is_extra(state, newest))
-    if state.facts.failure_slots and has_manual_run:
+    has_manual_run = LAST_REQUEST_KEY in state.metadata or (newest is not None and newest.is_extra)
+    if (state.facts.failure_slots and has_manual_run) or _may_have_succeeded_since(state):
         requests.append(ListRuns(state.job, searched_runs))
     return requests
+
+
+def _may_have_succeeded_since(state: JobState) -> bool:
+    """Return whether a run before the newest one may have done the missing work of a function without `ctx`."""
+    facts, newest = state.facts, state.newest
+    if newest is None or newest.status == "success" or newest.slot_ms in facts.failure_slots:
+        return False
+    return bool(facts.failure_slots or facts.lost) and (facts.ignores_slot or facts.is_stored) and not is_one_off(state)
 
 
 def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule | None = None) -> Review:
@@ -178,11 +200,12 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
 
     changes = _record_reruns(state, runs, successes, custom)
     if last_success is not None and _serves_single_call(state, last_success):  # The changes may delete its request.
-        changes |= cover_all_before(with_changes(state, changes), last_success)
+        changes |= cover_all_before(with_changes(state, changes), done_until_ms(last_success))
     changes |= cover(with_changes(state, changes), last_success, covers_missed=has_covers_missed(state))
     after = with_changes(state, changes)
     failures = [runs[slot_ms] for slot_ms in kept_failures_ms(after) if slot_ms in runs]
-    return Review(after, failures, _open_failures(after, failures, last_success), changes)
+    done_ms = max([state.facts.done_until_ms or rules.MIN_TIME_MS, *map(done_until_ms, successes)])
+    return Review(after, failures, _open_failures(after, failures, last_success), changes, done_ms)
 
 
 def _record_reruns(
@@ -210,15 +233,15 @@ def _ended_reruns_ms(state: JobState) -> dict[int, int]:
 def cover(state: JobState, run: Record | None, *, covers_missed: bool) -> dict[str, object]:
     """Return the changes that drop the lost slots and queued reruns whose work a run has done besides its own."""
     if run is not None and _serves_single_call(state, run):
-        return cover_all_before(state, run)
+        return cover_all_before(state, done_until_ms(run))
     covered = _covered_times(state, run, covers_missed=covers_missed)
     # A one-off that is put for a past time can precede slots that were lost while the job recurred.
     return _drop_covered(state, covered, covered if covers_missed else covered[:1]) if covered else {}
 
 
-def cover_all_before(state: JobState, success: Record) -> dict[str, object]:
-    """Return the changes that drop all missing work before a success, even if that was a rerun."""
-    covered = range(rules.MIN_TIME_MS, done_until_ms(success))
+def cover_all_before(state: JobState, until_ms: int) -> dict[str, object]:
+    """Return the changes that drop all missing work before a time."""
+    covered = range(rules.MIN_TIME_MS, until_ms)
     changes = _drop_covered(state, covered, covered)
     if state.facts.has_failed and not with_changes(state, changes).facts.failure_slots:
         changes["failed"] = None
@@ -253,21 +276,23 @@ def _covered_times(state: JobState, run: Record | None, *, covers_missed: bool) 
 
 
 def may_have_open_failures(state: JobState) -> bool:
-    """Return False if the record alone shows that no kept failure needs a rerun."""
+    """Return False if the record alone shows that the job has no failed slots."""
+    return _may_keep_open_failures(state) or bool(state.facts.old_failures)
+
+
+def _may_keep_open_failures(state: JobState) -> bool:
     if not kept_failures_ms(state) or is_waiting_one_off(state) or (state.unfinished and is_one_off(state)):
         return False
     return counts_as_failed(state) or not is_repaired_by_one_run(state)
 
 
 def _open_failures(state: JobState, failures: list[Record], last_success: Record | None) -> list[Record]:
-    if not may_have_open_failures(state):
+    if not _may_keep_open_failures(state):
         return []
-    extra_ms = _extra_slots_ms(state, failures)
+    extra_ms = {run.slot_ms for run in failures if run.is_extra}
     of_slots = [run for run in failures if run.original_ms not in extra_ms]
-    tries = [run for run in of_slots if run.rerun_of_ms is None]
-    if is_repaired_by_one_run(state) and tries and tries[-1].was_cancelled:
-        return []  # An earlier try of the same work must not take its place.
-    of_slots = [run for run in of_slots if not run.was_cancelled]  # A cancelled rerun leaves its slot as it was.
+    # A cancelled rerun leaves its slot as it was.
+    of_slots = [run for run in of_slots if not run.was_cancelled or run.rerun_of_ms is None]
     if has_covers_missed(state):
         covered = _covered_times(state, last_success, covers_missed=True)
         return [run for run in of_slots[-1:] if run.slot_ms not in covered]
@@ -277,35 +302,13 @@ def _open_failures(state: JobState, failures: list[Record], last_success: Record
     return of_slots
 
 
-def _extra_slots_ms(state: JobState, runs: Iterable[Record]) -> set[int]:
-    return {run.slot_ms for run in runs if _is_extra(state, run)}
-
-
-def _is_extra(state: JobState, run: Record) -> bool:
-    """Return whether a run is known to stand for no slot."""
-    if run.rerun_of_ms is not None or run.reason in ("scheduled", "catch-up"):
-        return False
-    if run.was_requested or (run.reason == "manual" and run.runner != IMPORT_RUNNER):
-        return True
-    # The run is from `run_on_start`, an import or release 0.7. Its takeover or import has
-    # replaced the reason, so only a schedule that was already in force can tell.
-    facts, schedule = state.facts, schedule_of(state)
-    if schedule is None or isinstance(schedule, At) or facts.since_ms is None:  # A one-off's slot can move.
-        return False
-    if facts.changed_ms is not None:  # An instance with the former schedule may have started it.
-        return False
-    since_ms = max(facts.since_ms, 0 if facts.override is None else facts.override.since_ms)
-    return run.slot_ms >= since_ms and not has_slot(schedule, run.slot_ms)
-
-
 def _drop_failures(
     state: JobState, runs: Mapping[int, Record], done_ms: set[int], *, extra_runs_before_ms: int
 ) -> dict[str, object]:
     """Return the changes that drop the failures of slots that are done, of old extra runs and of redundant reruns."""
     listed_ms = state.facts.failure_slots
     originals_ms = {slot_ms: runs[slot_ms].original_ms if slot_ms in runs else slot_ms for slot_ms in listed_ms}
-    old_runs = (run for run in runs.values() if run.slot_ms < extra_runs_before_ms)
-    closed_ms = done_ms | _extra_slots_ms(state, old_runs)
+    closed_ms = done_ms | {run.slot_ms for run in runs.values() if run.slot_ms < extra_runs_before_ms and run.is_extra}
     open_ms = [slot_ms for slot_ms in listed_ms if originals_ms[slot_ms] not in closed_ms]
 
     # A failed rerun is redundant if its slot is listed anyway, and it could push another slot off the bounded list.
@@ -333,30 +336,6 @@ def _drop_failures(
     return changes
 
 
-def is_running_out_of_room(state: JobState, history_size: int) -> bool:
-    """Return whether the store will soon forget a failure. The margin covers runs that fail together."""
-    return len(state.facts.failure_slots) > _share_of_room(history_size, 0.9)
-
-
-def _share_of_room(history_size: int, share: float) -> int:
-    return max(int(share * min(history_size, rules.MAX_KEPT_FAILURES)), min(history_size, 1))
-
-
-def move_old_failures(
-    review: Review, history_size: int, schedule: Schedule, now_ms: int
-) -> tuple[dict[str, object], list[LostSlots]]:
-    """Return the changes that move the oldest failures to the lost list, and the ranges that they push off it."""
-    state = review.state
-    listed_ms = state.facts.failure_slots
-    old_ms = listed_ms[: max(0, len(listed_ms) - _share_of_room(history_size, 0.8))]
-    kept_ms = {run.slot_ms for run in review.failures}
-    slots_ms = {run.original_ms for run in review.open_failures if run.slot_ms in old_ms}
-    slots_ms |= {slot_ms for slot_ms in old_ms if slot_ms not in kept_ms and has_slot(schedule, slot_ms)}
-    unlisted_ms = [slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(state, slot_ms)]
-    changes, dropped = lost_slots.add_failed(state.facts, unlisted_ms, schedule, now_ms) if unlisted_ms else ({}, [])
-    return changes | {"failures": listed_ms[len(old_ms) :] or None}, dropped
-
-
 def dismiss_failures(state: JobState, failures: Sequence[Record], slots_ms: set[int]) -> dict[str, object]:
     """Return the changes that keep some failed or lost slots from being rerun as failures."""
     if not slots_ms:
@@ -366,13 +345,20 @@ def dismiss_failures(state: JobState, failures: Sequence[Record], slots_ms: set[
     return _drop_failures(state, runs, slots_ms, extra_runs_before_ms=rules.MAX_TIME_MS)
 
 
-def record_late_success(state: JobState, run: Record, custom: Schedule | None) -> dict[str, object]:
-    """Return the changes that take a closed run's slot off the lists, because its handler has finished after all."""
+def record_late_success(
+    state: JobState, run: Record, custom: Schedule | None, *, covers_missed: bool = False, ignores_slot: bool = False
+) -> dict[str, object]:
+    """Return the changes that give a closed run the effects of a success, because its handler has finished."""
     done_ms = {run.original_ms}
     changes = _drop_failures(state, {run.slot_ms: run}, done_ms, extra_runs_before_ms=rules.MIN_TIME_MS)
     queued = run_requests.queued(state, run.slot_ms)
     changes |= {key: None for key, request in queued.items() if request.rerun_of_ms in done_ms}
-    return changes | lost_slots.remove(state, done_ms, custom)
+    changes |= lost_slots.remove(state, done_ms, custom)
+    changes |= cover(with_changes(state, changes), run._replace(status="success"), covers_missed=covers_missed)
+    after = with_changes(state, changes).facts
+    if ignores_slot and (after.failure_slots or after.lost) and done_until_ms(run) > (after.done_until_ms or 0):
+        changes["done_until"] = done_until_ms(run)  # The history will never show this success.
+    return changes
 
 
 def counts_as_failed(state: JobState) -> bool:

@@ -20,7 +20,7 @@ class RunInput(NamedTuple):
     Attributes:
         rerun_of_ms: For a rerun, the slot of the original run.
         definition: For a stored job, the encoded definition under which the run started.
-        is_extra: Whether somebody asked for the run, so that it stands for no slot. Release 0.7 did not store this.
+        is_extra: Whether the run does the work of no slot, as with `run_now` and `run_on_start`. Stored since 0.8.
     """
 
     rerun_of_ms: int | None = None

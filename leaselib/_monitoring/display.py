@@ -22,7 +22,8 @@ SKIP_REASONS = {
     "late": "the claim arrived too late",
     "superseded": "this slot or a newer one had already started",
     "paused": "the job was paused",
-    "failed": "the run failed, and the history no longer keeps it",
+    "failed": "the run failed, and its error may have left the history",
+    "cancelled": "the run was cancelled, so it is rerun only by name",
     "missed": "no instance started it in time",
     "busy": "no worker was free in time, or a rerun or an extra run was in the way",
     "repeated": "an instance with different time zone data had already run it",
@@ -148,13 +149,12 @@ def describe_failed_slots(slots: Sized, *, needs_rerun: bool = True) -> str:
         return f"{format_failed_count(slots)} failed {noun}, for which a repair would add no call"
     if len(slots) == 1:
         return "1 failed slot still needs a rerun"
-    older = ", besides any older ones that are listed as lost" if len(slots) >= MAX_KEPT_FAILURES * 4 // 5 else ""
-    return f"{format_failed_count(slots)} failed slots still need a rerun{older}"
+    return f"{format_failed_count(slots)} failed slots still need a rerun"
 
 
 def format_failed_count(slots: Sized) -> str:
-    """Return the number of failed slots, with a plus if it is as many as a job keeps."""
-    return f"{len(slots)}{'+' if len(slots) >= MAX_KEPT_FAILURES else ''}"
+    """Return the number of failed slots, with a plus at either limit: that of a function without `ctx` is lower."""
+    return f"{len(slots)}+" if len(slots) == MAX_KEPT_FAILURES else format_skip_count(len(slots))
 
 
 def describe_left_out(counts: Mapping[str, int]) -> list[str]:

@@ -12,7 +12,7 @@ from leaselib._model.records import JobState
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.review_cache import read_cached_reviews
-from leaselib._operations.repair.plan import read_job_plan
+from leaselib._operations.repair.job_plan import plan_job
 from leaselib._operations.selection import Selection
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms
@@ -41,7 +41,7 @@ def read_missing_work(
     candidates = (state for state in states if repairs.may_have_open_failures(state) or _MISSING.matches(state))
     for batch in batched(candidates, _JOBS_PER_BATCH):
         for state, review in zip(batch, read_cached_reviews(store, batch, timeout), strict=True):
-            plan = read_job_plan(store, review, fleet, now_ms, timeout) if _MISSING.matches(state) else None
+            plan = plan_job(review, fleet, now_ms) if _MISSING.matches(state) else None
             slots = tuple(map(from_ms, review.slots_to_report_ms(now_ms)))
             yield state.job, MissingWork(slots, plan is not None and plan.needs_rerun(now_ms))
 

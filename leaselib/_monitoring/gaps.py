@@ -20,7 +20,7 @@ from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.schedules import Schedule
 
-GapKind = Literal["lost", "overlap", "skipped"]
+GapKind = Literal["lost", "failed", "overlap", "skipped"]
 
 _OTHER_SURVIVORS = 2
 """Besides the listed failures, trimming can leave the last success, and a failure that has just left that list."""
@@ -31,8 +31,8 @@ CONTEXT_RUNS = MAX_KEPT_FAILURES + _OTHER_SURVIVORS + 1
 class Gap(NamedTuple):
     """Consecutive slots without a run. `slot_count` stops at `MAX_SKIP_COUNT`.
 
-    The kind is `lost` if the job lists the slots as lost, and `overlap` if a run covered them. Otherwise it is
-    `skipped`, which people should read as "paused or skipped": the job was paused, or the slots were dismissed.
+    The kind is `lost` or `failed` if the job lists the slots as such, and `overlap` if a run covered them. Otherwise
+    it is `skipped`, which people should read as "paused or skipped": the job was paused, or the slots were dismissed.
     """
 
     first: datetime
@@ -43,17 +43,22 @@ class Gap(NamedTuple):
 
     @property
     def label(self) -> str:
-        """`lost` or `skipped`."""
-        return "lost" if self.kind == "lost" else "skipped"
+        """`lost`, `failed` or `skipped`."""
+        return self.kind if self.is_listed else "skipped"
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the job lists the slots as missing work."""
+        return self.kind in ("lost", "failed")
 
 
 def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int) -> list[Gap]:
-    """Return all lost slots, and the other gaps after the oldest of a job's most recent `runs`. The newest comes first.
+    """Return all listed ranges, and the other gaps after the oldest of a job's most recent `runs`, newest first.
 
     The other gaps are known only for the current schedule, and not for a custom one. A slot that has been rerun
     successfully is no gap.
     """
-    gaps = [_gap(lost, "lost", lost.reason) for lost in state.facts.lost]
+    gaps = [_gap(lost, "failed" if lost.has_run else "lost", lost.reason) for lost in state.facts.lost]
     schedule = schedule_of(state)
     if schedule is not None:
         gaps += _skipped(state, schedule, sorted(runs, key=lambda run: run.slot), now_ms)

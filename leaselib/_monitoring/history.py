@@ -41,7 +41,7 @@ def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout:
         kind: GapKind = "overlap" if skip.reason == "overlap" else "skipped"
         gaps.append(Gap(skip.slot, skip.slot, 1, kind, format_skip_reason(skip)))
     if len(runs) > limit:
-        gaps = [gap for gap in gaps if gap.kind == "lost" or gap.last > runs[limit - 1].slot]
+        gaps = [gap for gap in gaps if gap.is_listed or gap.last > runs[limit - 1].slot]
     return History(runs[:limit], sorted(gaps, reverse=True))
 
 

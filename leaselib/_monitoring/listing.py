@@ -42,7 +42,7 @@ _MATCHES: dict[JobFilter, Callable[[DefinedJob, int], object]] = {
     "code": lambda job, _: job.stored is None,
     "failed": lambda job, _: conditions.has_failed(job),
     "overdue": conditions.missed_slots,
-    "lost": lambda job, _: job.state.facts.lost,
+    "lost": lambda job, _: job.state.facts.never_started,
     "blocked": conditions.blockage,
     "hung": lambda job, _: job.hung_instances or job.instances_with_hung_call,
     "running": lambda job, _: job.state.unfinished,
@@ -97,6 +97,7 @@ class JobListing:
         self.fleet = read_fleet(store, instances, timeout)
         self.now_ms = to_ms(now or store.now(timeout=timeout))
         self._samples: dict[FindJobs, Sample] = {}
+        self._totals: dict[FindJobs, int] = {}
 
     def page(self, job_filter: JobFilter, search: str, offset: int, limit: int) -> JobPage:
         """Return one page of the jobs that pass a filter and whose names contain `search`, ignoring case."""
@@ -134,7 +135,7 @@ class JobListing:
     def count_lost_slots(self) -> JobCount:
         """Count the lost slots of all jobs."""
         jobs, capped = self.sample("lost")
-        counts = [lost.slot_count for job in jobs for lost in job.state.facts.lost]
+        counts = [lost.slot_count for job in jobs for lost in job.state.facts.never_started]
         return JobCount(sum(counts), capped or MAX_SKIP_COUNT in counts)
 
     def matches(self, name: str, job_filter: JobFilter) -> bool:
@@ -177,7 +178,9 @@ class JobListing:
         for query in queries:
             if total <= limit:
                 counting = query._replace(limit=0, count_limit=limit + 1 - total)
-                total += self.store.send_request(counting, self.timeout).total
+                if counting not in self._totals:
+                    self._totals[counting] = self.store.send_request(counting, self.timeout).total
+                total += self._totals[counting]
         return JobCount(min(total, limit), capped=total > limit)
 
     def count_by_handler(self, names: list[str]) -> Counter[str]:
@@ -220,6 +223,8 @@ class JobListing:
 
     def _needs_verification(self, job_filter: JobFilter) -> bool:
         """Return whether the filter's indexes only supply candidates."""
+        if job_filter == "lost":  # The index also has the jobs with old failures. Among many, they hardly matter.
+            return 0 < self.total([FindJobs("lost")], COUNT_LIMIT).value <= _BATCH_SIZE
         return job_filter in ("overdue", "blocked", "hung") or self._may_be_unindexed(job_filter)
 
     def _may_be_unindexed(self, job_filter: JobFilter) -> bool:

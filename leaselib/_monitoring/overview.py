@@ -146,9 +146,9 @@ def _build_view(
         unrunnable=facts.unrunnable_cause,
         lost=tuple(
             LostSlotsView(from_ms(lost.first_ms), from_ms(lost.last_ms), lost.reason, lost.slot_count)
-            for lost in reversed(facts.lost)
+            for lost in reversed(facts.never_started)
         ),
-        lost_at=optional_time(facts.lost_at_ms),
+        lost_at=optional_time(facts.lost_at_ms) if facts.never_started else None,
         queued_reruns=count_queued_reruns(job.state, now_ms),
         handler_paused=handler_paused,
         waiting_one_off=conditions.waits_for_last_slot(job),

@@ -130,8 +130,8 @@ class JobView:
         waiting_one_off: Whether the last slot of a stored job has yet to start.
         hung_calls_on: The running instances on which one of the job's calls is hung. Only a restart ends it.
         blocked_on: An alias of `hung_on`.
-        failed_slots: The failed slots that are listed and have no rerun queued, oldest first. A one-off or a job
-            with `covers_missed` has at most one.
+        failed_slots: The failed slots that are listed and have no rerun queued, oldest first. They include cancelled
+            runs, and stop at 1,000. A one-off or a job with `covers_missed` has at most one.
         covers_missed: Whether a job in code has that option. The store does not know the options of a handler.
         needs_rerun: Whether `leaselib rerun --missing` would make a call that is not yet queued or running. It would
             not for cancelled work, for a call that is still hung, or for a function without `ctx` that has succeeded

@@ -6,7 +6,6 @@ from datetime import datetime
 from typing import Literal, NamedTuple
 
 from leaselib._model import lost_slots, repairs
-from leaselib._model.metadata import FAILED
 from leaselib._model.records import JobState
 from leaselib._operations.action import Action
 from leaselib._operations.rerun_targets import read_review
@@ -33,23 +32,27 @@ def plan_dismissal(state: JobState, review: repairs.Review, target: Target, now_
     if target == "failures":
         has_failures = bool(needed_ms) or facts.has_failed
         changes = _NO_FAILURES if has_failures else {}
-        older_count = sum(lost.slot_count for lost in facts.lost if lost.reason == FAILED)
+        older_count = sum(lost.slot_count for lost in facts.old_failures)
         if older_count:
-            changes = changes | lost_slots.replace_all(facts, [lost for lost in facts.lost if lost.reason != FAILED])
+            changes = changes | lost_slots.replace_all(facts, facts.never_started)
         count = len(needed_ms) + older_count
         return _dismissal(state, changes, count or 1)  # A job can count as failed without needing a rerun.
 
     failed_ms = needed_ms | {run.original_ms for run in review.failures}
     if target == "lost":
-        changes = lost_slots.replace_all(facts, []) if facts.lost else {}
-        slots_ms = {slot_ms for slot_ms in failed_ms if lost_slots.is_lost(state, slot_ms)}
-        count = sum(lost.slot_count for lost in facts.lost)
+        changes = lost_slots.replace_all(facts, facts.old_failures) if facts.never_started else {}
+        never_started = lost_slots.only(state, has_run=False)
+        slots_ms = {slot_ms for slot_ms in failed_ms if lost_slots.is_lost(never_started, slot_ms)}
+        count = sum(lost.slot_count for lost in facts.never_started)
     else:
         original_ms = next((run.original_ms for run in review.failures if run.slot_ms == target), target)
         changes = lost_slots.remove(state, [original_ms])
         slots_ms = failed_ms & {original_ms}
         count = 1
-    if needed_ms and needed_ms <= slots_ms:  # Earlier tries of the same work must not take their place.
+    holds_lost_slot = any(lost_slots.is_lost(state, slot_ms) for slot_ms in review.cancelled_ms() - slots_ms)
+    if (
+        needed_ms and needed_ms <= slots_ms and not holds_lost_slot
+    ):  # Earlier tries of the same work must not take their place.
         return _dismissal(state, changes | _NO_FAILURES, count)
     return _dismissal(state, changes | repairs.dismiss_failures(state, review.failures, slots_ms), count)
 

@@ -15,7 +15,16 @@ from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
 JUST_BEGUN_MS = 10_000
 """A new recurring job still runs its very first slot if that is at most this old."""
 _VERSION_LENGTH = 16
-_OUTCOME_KEYS = ("failed", "failures", "lost", "lost_at", "skipped", "changed", registry.IMPORTED_SCHEDULE_KEY)
+_OUTCOME_KEYS = (
+    "failed",
+    "failures",
+    "lost",
+    "lost_at",
+    "done_until",
+    "skipped",
+    "changed",
+    registry.IMPORTED_SCHEDULE_KEY,
+)
 """What a new job does not inherit from an earlier job of its name."""
 
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from leaselib._model.metadata import FAILED
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, names_with_prefix, walk_index
@@ -58,8 +57,8 @@ class Selection:
         is_in_state = {
             None: True,
             "failed": facts.has_failed,
-            "failures": facts.has_failed or bool(facts.failure_slots) or FAILED in (one.reason for one in facts.lost),
-            "lost": bool(facts.lost),
+            "failures": facts.has_failed or bool(facts.failure_slots or facts.old_failures),
+            "lost": bool(facts.never_started),
             "missing": facts.has_failed or bool(facts.failure_slots or facts.lost),
         }[self.state]
         return (

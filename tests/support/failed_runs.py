@@ -1,6 +1,7 @@
 """Failed runs, and the review that decides which of them need a rerun."""
 
 from leaselib._model import repairs
+from leaselib._model.run_input import RunInput
 from tests.support.job_states import ONE_OFF, M, job, registered, run
 
 ONCE = ONE_OFF.describe()
@@ -20,4 +21,4 @@ def review(*runs, kind=job, **metadata):
 
 
 EXTRA = failed(BETWEEN, reason="manual")
-TAKEN_OVER = failed(BETWEEN, reason="takeover")
+TAKEN_OVER = failed(BETWEEN, reason="takeover")._replace(run_input=RunInput(is_extra=True).encode())

@@ -12,7 +12,8 @@ from leaselib._core.planner import SHORT_RUN_MS, Start, held_until_ms, on_time
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Claim, LoadedJob, Urgency
 from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._model.slots import next_slot_ms
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
@@ -178,9 +179,11 @@ class SlotClaim(Claim):
             shard.claim_at(self, now_ms + (RETRY_MS if job.run_requests else job.options.beat_timeout_ms // 5))
         elif outcome == "overlap" and run is not None and self.slot_ms in rules.lapsed_times(run, response.now_ms):
             shard.replan(job, now_ms, delay_ms=RETRY_MS)  # The store has left the slot due.
-        elif outcome == "overlap" and run is not None and self._is_displaced_by(run):
-            job.displaced_slot_ms = self.slot_ms
-            shard.replan(job, now_ms)
+        elif outcome == "overlap" and run is not None and run.was_requested and job.needs_each_slot:
+            self._report_refusal(response)
+            if next_slot_ms(job.schedule, run.slot_ms) == self.slot_ms:
+                job.displaced_slot_ms = self.slot_ms
+            shard.replan(job, now_ms)  # The plan lists the slot as lost if the run has displaced it.
         elif outcome in ("early", "late", "rescheduled") or (stays_due and outcome in ("paused", "superseded")):
             was_in_time = response.now_ms <= self.start.expires_ms
             if outcome == "superseded" or (outcome == "late" and was_in_time):
@@ -192,9 +195,6 @@ class SlotClaim(Claim):
         else:
             self._report_refusal(response)
             self.advance(now_ms, None)
-
-    def _is_displaced_by(self, run: Record) -> bool:
-        return run.was_requested and run.slot_ms < self.slot_ms and self.job.needs_each_slot
 
     def _report_refusal(self, response: ClaimResponse) -> None:
         shard = self.shard

@@ -1,4 +1,4 @@
-"""Records the repairs of a job's slots: by a rerun, or by a later success that covers them."""
+"""Updates a job's missing work after its runs: removes the slots that are done, and keeps old failures listed."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import partial
 from leaselib._core.io.outbox import Query
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import LoadedJob
-from leaselib._model import repairs, run_requests
+from leaselib._model import old_failures, repairs, run_requests
 from leaselib._model.lost_slots import describe_dropped
 from leaselib._model.metadata import LostSlots
 from leaselib._model.records import JobState, Record
@@ -24,8 +24,9 @@ REFILL_CHECK_MS = 500
 """A job that runs out of queued reruns is read once more after this time, because its queue may be refilled."""
 
 
-def _is_short_of_room(job: LoadedJob, state: JobState) -> bool:
-    return repairs.is_running_out_of_room(state, job.options.history_size) and job.lists_failed_slots
+def _has_old_failures(job: LoadedJob, state: JobState) -> bool:
+    is_full = "failures" in state.metadata and old_failures.need_moving(state, job.options.kept_runs)
+    return is_full and job.lists_failed_slots
 
 
 class RepairRecorder:
@@ -64,7 +65,7 @@ class RepairRecorder:
 
     def on_loaded(self, job: LoadedJob, state: JobState) -> None:
         """Make room for further failures, because the store forgets the oldest."""
-        if _is_short_of_room(job, state):
+        if _has_old_failures(job, state):
             self._review(job, state)
 
     # Reruns
@@ -107,21 +108,24 @@ class RepairRecorder:
         has_more = bool(after.facts.lost or review.open_failures)
         changes = review.changes
         dropped: list[LostSlots] = []
-        if _is_short_of_room(job, after):
-            last_ms = after.facts.failure_slots[-1]
-            moved, dropped = repairs.move_old_failures(review, job.options.history_size, job.schedule, last_ms)
+        if _has_old_failures(job, after):
+            moved, dropped = old_failures.move(review, job.options.kept_runs, job.schedule)
             changes = changes | moved
 
-        def on_response(updated: bool, now_ms: int) -> None:
-            if updated and dropped:
+        def report_dropped(*_: object) -> None:
+            if dropped:
                 self._shard.effects.warn(f"Job {job.name!r}: {describe_dropped(dropped)}")
+
+        def on_response(updated: bool, now_ms: int) -> None:
+            if updated:
+                report_dropped()
             if not updated:
                 self._look_for_ended_reruns(job)
             elif has_more and not after.facts.run_requests and not self._shard.stopping:
                 self._shard.reload_timers.push(job.name, now_ms + REFILL_CHECK_MS)
 
         if changes:
-            self._update(state, changes, on_response)
+            self._update(state, changes, on_response, on_error=report_dropped)  # It may have been applied.
 
     # Successes that cover other slots
 
@@ -143,7 +147,11 @@ class RepairRecorder:
             else:
                 self._read(job, partial(self._unlist, job, run))
 
-        if changes := repairs.record_late_success(state, run, job.schedule):
+        covers_missed = job.options.covers_missed
+        ignores_slot = not job.needs_each_slot and not covers_missed
+        if changes := repairs.record_late_success(
+            state, run, job.schedule, covers_missed=covers_missed, ignores_slot=ignores_slot
+        ):
             self._update(state, changes, on_response)
 
     # Requests
@@ -155,6 +163,12 @@ class RepairRecorder:
 
         self._shard.outbox.send(Query(GetJobStates((job.name,), counted=1), on_response))
 
-    def _update(self, state: JobState, changes: dict[str, object], on_response: Callable[[bool, int], None]) -> None:
+    def _update(
+        self,
+        state: JobState,
+        changes: dict[str, object],
+        on_response: Callable[[bool, int], None],
+        on_error: Callable[[StoreError, int], None] | None = None,
+    ) -> None:
         update = UpdateJobMetadata.of(state.job, changes, repairs.guard(state, changes))
-        self._shard.outbox.send(Query(update, on_response, uses_metadata_table=True))
+        self._shard.outbox.send(Query(update, on_response, on_error, uses_metadata_table=True))

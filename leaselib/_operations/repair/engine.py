@@ -18,7 +18,7 @@ from leaselib._model.rules.jobs import with_changes
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.repair.job_plan import Wait
 from leaselib._operations.repair.job_repair import JobRepair
-from leaselib._operations.repair.plan import RepairPlan, find_wait, read_last_success, without_traceback
+from leaselib._operations.repair.plan import RepairPlan, find_wait, without_traceback
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import Storage, read_fleet
@@ -200,17 +200,13 @@ class PlannedRepair(Action):
         cleared: dict[str, bool] = {}
 
         def plan(state: JobState, _now_ms: int) -> Change | None:
-            success = read_last_success(self._store, state, self._timeout)
-            if success is None:
-                cleared[state.job] = False
-                return None
-            until_ms = repairs.done_until_ms(success)
-            failures = read_review(self._store, state, self._timeout).failures
+            review = read_review(self._store, state, self._timeout)
+            until_ms, failures = review.done_until_ms, review.failures
             # The rerun of an earlier slot may have failed after the success.
             changes = repairs.dismiss_failures(
                 state, failures, {run.original_ms for run in failures if run.original_ms < until_ms}
             )
-            changes |= repairs.cover_all_before(with_changes(state, changes), success)
+            changes |= repairs.cover_all_before(with_changes(state, changes), until_ms)
             cleared[state.job] = all(lost.first_ms >= until_ms for lost in with_changes(state, changes).facts.lost)
             return Change(changes, repairs.guard(state, changes)) if changes else None
 

@@ -110,7 +110,7 @@ class JobPlan(NamedTuple):
 
 
 def plan_job(review: Review, fleet: Fleet, now_ms: int) -> JobPlan | None:
-    """Return a job's plan, or None if it has nothing to show. Pass a `no-context` plan on to `after_success`."""
+    """Return a job's plan, or None if it has nothing to show."""
     state = review.state
     if find_obstacle(state) is not None:
         return None
@@ -118,6 +118,8 @@ def plan_job(review: Review, fleet: Fleet, now_ms: int) -> JobPlan | None:
     if not failed_ms and not state.facts.lost:
         return JobPlan(state, "not-missing", []) if state.facts.has_failed and not state.unfinished else None
     plan = JobPlan(state, choose_rule(state, fleet), failed_ms, tried_ms=last_tried_ms(review))
+    if plan.rule == "no-context" and review.done_until_ms > max(plan.ends_ms):
+        return JobPlan(state, "succeeded-since", failed_ms)
     holds = find_holds(plan, review, fleet)
     omissions = {"older": lacks_older_failures(review), "schedule": lost_slots.has_unknown_slots(state)}
     return plan._replace(
@@ -126,13 +128,6 @@ def plan_job(review: Review, fleet: Fleet, now_ms: int) -> JobPlan | None:
         dead_run_ms=_dead_run_ms(plan, now_ms),
         may_still_run_on=_surviving_runners(review, fleet),
     )
-
-
-def after_success(plan: JobPlan, success: Record | None) -> JobPlan:
-    """Return the plan of a function without `ctx`, given its last success."""
-    if success is not None and repairs.done_until_ms(success) > max(plan.ends_ms):
-        return JobPlan(plan.state, "succeeded-since", plan.failed_ms)
-    return plan
 
 
 def find_obstacle(state: JobState) -> str | None:

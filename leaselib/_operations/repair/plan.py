@@ -9,12 +9,11 @@ from dataclasses import dataclass, field
 from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import HANDLER_PREFIX, short_digest
 from leaselib._model.pauses import is_paused
-from leaselib._model.records import JobState, Record
+from leaselib._model.records import JobState
 from leaselib._model.repairs import Review
-from leaselib._model.requests import ListRuns
 from leaselib._model.rules import MIN_TIME_MS
-from leaselib._operations.repair.job_plan import JobPlan, Wait, after_success, is_abandoned, plan_job
-from leaselib._operations.rerun_targets import SEARCHED_RUNS, read_reviews, unless_malformed
+from leaselib._operations.repair.job_plan import JobPlan, Wait, is_abandoned, plan_job
+from leaselib._operations.rerun_targets import SEARCHED_RUNS, read_reviews
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_fleet
@@ -23,7 +22,6 @@ from leaselib._util.clock import to_ms
 
 MAX_FAILURES_PER_READ = 500
 """Each failed run comes with its traceback, so this limits the memory that a plan needs."""
-_RECENT_RUNS = 5
 
 
 @dataclass
@@ -66,18 +64,9 @@ def plan_repair(store: Storage, selection: Selection, timeout: float) -> RepairP
     fleet = read_fleet(store, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
     for review in review_selected(store, plan, timeout):
-        if (job := read_job_plan(store, review, fleet, now_ms, timeout)) is not None:
+        if (job := plan_job(review, fleet, now_ms)) is not None:
             plan.jobs.append(job._replace(waits_for=find_wait(store, job.state, fleet, now_ms) if job.calls else None))
     return plan
-
-
-def read_job_plan(store: Storage, review: Review, fleet: Fleet, now_ms: int, timeout: float) -> JobPlan | None:
-    """Return a job's plan. This reads history only for a function without `ctx` that may have succeeded since."""
-    plan = plan_job(review, fleet, now_ms)
-    newest = review.state.newest
-    if plan is None or plan.rule != "no-context" or (newest is not None and newest.slot_ms in plan.failed_ms):
-        return plan
-    return after_success(plan, read_last_success(store, review.state, timeout))
 
 
 def review_selected(store: Storage, plan: RepairPlan, timeout: float) -> Iterator[Review]:
@@ -116,15 +105,3 @@ def find_wait(store: Storage, state: JobState, fleet: Fleet, now_ms: int, since_
     if not has_instance or facts.unrunnable_cause is not None:
         return "instance"
     return "takeover" if any(is_abandoned(run, now_ms, since_ms) for run in state.unfinished) else None
-
-
-def read_last_success(store: Storage, state: JobState, timeout: float) -> Record | None:
-    """Return the job's last successful run of any kind."""
-    if state.newest is None or state.newest.status == "success":
-        return state.newest
-    for limit in (_RECENT_RUNS, SEARCHED_RUNS):
-        runs = unless_malformed(store.send_batch([ListRuns(state.job, limit)], timeout)[0]) or ()
-        successes = [run for run in runs if run.status == "success"]
-        if successes or len(runs) < limit:
-            break
-    return max(successes, key=lambda run: run.slot_ms, default=None)

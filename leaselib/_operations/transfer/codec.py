@@ -8,7 +8,15 @@ from typing import Any, NoReturn, get_args
 from leaselib._config.stored import validate_definition
 from leaselib._model.checkpoints import MAX_RESULT_BYTES, encode_checkpoint, encode_result
 from leaselib._model.enums import SkipReason
-from leaselib._model.metadata import FAILED, MAX_LOST_ENTRIES, REPAIRED, LastSkip, LostSlots, Pause, ScheduleOverride
+from leaselib._model.metadata import (
+    FAILURE_REASONS,
+    MAX_LOST_ENTRIES,
+    REPAIRED,
+    LastSkip,
+    LostSlots,
+    Pause,
+    ScheduleOverride,
+)
 from leaselib._model.records import truncate_error
 from leaselib._model.registry import StoredDefinition
 from leaselib._operations.action import clean_reason
@@ -38,9 +46,20 @@ JsonObject = dict[str, Any]
 _DEFINITION_KEYS = ("handler", "schedule", "kwargs", "options")
 _STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires")
 _PAUSE_STATE_KEYS = ("pause", "paused_from", "bulk_pause", "own_pause")
-_STATE_KEYS = (*_PAUSE_STATE_KEYS, "override", "runs", "failed", "skipped", "lost", "reruns")
+_STATE_KEYS = (*_PAUSE_STATE_KEYS, "override", "runs", "failed", "skipped", "lost", "done_until", "reruns")
 _PAUSE_KEYS = ("since", "until", "actor", "reason")
-_RUN_KEYS = ("slot", "status", "error", "rerun_of", "checkpoint", "definition", "expired_attempts", "result", "closed")
+_RUN_KEYS = (
+    "slot",
+    "status",
+    "error",
+    "rerun_of",
+    "checkpoint",
+    "definition",
+    "expired_attempts",
+    "result",
+    "closed",
+    "extra",
+)
 _LINE_KEYS = {
     "header": ("type", "format", "exported"),
     "handler": ("type", "name", "pause"),
@@ -85,6 +104,7 @@ def _encode_job(job: JobItem) -> JsonObject:
         failed=job.failed or None,
         skipped=job.skipped and _encode_skip(job.skipped),
         lost=[_encode_lost(slots) for slots in job.lost] or None,
+        done_until=_time(job.done_until_ms),
         reruns=[{"slot": _time(slot_ms)} for slot_ms in job.reruns] or None,
         hidden_until=_time(job.hidden_until_ms),
     )
@@ -119,6 +139,7 @@ def _encode_run(run: RunItem) -> JsonObject:
         expired_attempts=run.expired_attempts or None,
         result=None if run.result is None else json.loads(run.result),
         closed=run.closed or None,
+        extra=run.is_extra or None,
     )
 
 
@@ -206,6 +227,7 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         skipped=_decode_skip(fields) if "skipped" in fields else None,
         lost=fields.each("lost", ("first", "last", "reason", "count", "schedule"), _decode_lost, MAX_LOST_RANGES),
         reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot"), MAX_PENDING_REQUESTS),
+        done_until_ms=fields.optional_time_ms("done_until"),
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
         code_due_ms=None if is_stored else fields.optional_time_ms("due"),
         code_schedule=None if is_stored else fields.text("schedule") or None,  # It may be a custom one.
@@ -263,6 +285,7 @@ def _decode_run(fields: Fields) -> RunItem:
         expired_attempts=fields.count("expired_attempts", MAX_EXPIRED_ATTEMPTS) if has_expired else 0,
         result=_decode_result(fields.any_value("result")),
         closed=fields.optional("closed", bool, False),
+        is_extra=fields.optional("extra", bool, False),
     )
 
 
@@ -284,7 +307,7 @@ def _decode_skip(parent: Fields) -> LastSkip:
 
 
 def _decode_lost(fields: Fields) -> LostSlots:
-    reason = fields.choice("reason", (*get_args(SkipReason), FAILED))
+    reason = fields.choice("reason", (*get_args(SkipReason), *FAILURE_REASONS))
     first_ms, last_ms = fields.time_ms("first"), fields.time_ms("last")
     if last_ms < first_ms:
         raise ConfigurationError('A range of lost slots has "last" before "first". Swap them.')

@@ -141,6 +141,7 @@ def _job_item(state: JobState, records: list[Record], now_ms: int) -> JobItem:
         failed=facts.has_failed or any(record.live(now_ms) for record in records),
         skipped=facts.last_skip,
         lost=tuple(facts.lost),
+        done_until_ms=facts.done_until_ms,
         reruns=tuple(slot_ms for slot_ms in queued if slot_ms is not None),
         hidden_until_ms=facts.expires_ms if facts.is_removed else None,
         code_due_ms=code_due_ms,
@@ -164,10 +165,13 @@ def _run_item(record: Record, now_ms: int, *, is_kept: bool) -> RunItem:
     failed = RunItem(record.slot_ms, "failed", error=record.error, rerun_of_ms=run_input.rerun_of_ms)
     if record.status == "success":
         return failed._replace(status="success", result=encode_result(record.payload().result))
+    if record.status != "running" and not is_kept:
+        return failed._replace(closed=True)
+    failed = failed._replace(is_extra=record.is_extra)  # Release 0.7 refuses a file with this field.
     if record.live(now_ms):
         return failed._replace(error=STILL_RUNNING)
     if record.status != "running" or record.cancel_request is not None:
-        return failed._replace(closed=record.status != "running" and not is_kept)
+        return failed
     definition = None if run_input.definition is None else StoredDefinition.decode(run_input.definition)
     return failed._replace(
         status="unfinished" if record.released else "expired",

@@ -23,6 +23,7 @@ class RunItem(NamedTuple):
         expired_attempts: For such a run, how many of its attempts count towards `max_attempts`.
         result: For a successful run, the handler's return value as JSON text.
         closed: Whether a failed run is no longer one of its job's kept failures, and so needs no rerun.
+        is_extra: Whether it is an extra run. This is left out where it no longer matters.
     """
 
     slot_ms: int
@@ -34,6 +35,7 @@ class RunItem(NamedTuple):
     expired_attempts: int = 0
     result: str | None = None
     closed: bool = False
+    is_extra: bool = False
 
     @property
     def has_ended(self) -> bool:
@@ -70,6 +72,7 @@ class JobItem(NamedTuple):
         hidden_until_ms: For a job that is no longer listed, when its history may be deleted.
         code_due_ms: For a job in code, its first slot that has been neither started nor skipped.
         code_schedule: For such a job, the schedule to which that slot belongs, unless it is overridden.
+        done_until_ms: The time before which a late success of a function without `ctx` has done the work.
     """
 
     name: str
@@ -87,6 +90,7 @@ class JobItem(NamedTuple):
     hidden_until_ms: int | None = None
     code_due_ms: int | None = None
     code_schedule: str | None = None
+    done_until_ms: int | None = None
 
 
 class HandlerItem(NamedTuple):

@@ -107,7 +107,7 @@ def _claim(job: str, run: RunItem, token_prefix: str, attempt: int) -> ClaimRequ
         history_size=_NO_LIMIT,
         reason="manual",
         takeover_of=None if attempt == 1 else attempt - 1,
-        run_input=RunInput(run.rerun_of_ms, run.definition and run.definition.encode()).encode(),
+        run_input=RunInput(run.rerun_of_ms, run.definition and run.definition.encode(), run.is_extra).encode(),
     )
 
 
@@ -140,6 +140,7 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
     if job.override is not None:
         changes["schedule"] = list(job.override)
     changes.update(failed=_has_failed(job) or None, failures=_kept_failures_ms(job) or None)
+    changes["done_until"] = job.done_until_ms
     if job.skipped is not None:
         changes["skipped"] = list(job.skipped)
     if job.lost:

@@ -87,9 +87,10 @@ def only_the_last_failure_needs_a_rerun(original, *args):
     return original(*args)[-1:]
 
 
-@wrapper("_model.repairs:_is_extra", Workday("L23", first=2_000))
-def later_success_closes_a_failed_slot(original, state, run):
-    return run.rerun_of_ms is None
+@wrapper("_model.repairs:_drop_failures", Workday("L23", first=2_000))
+def later_success_closes_a_failed_slot(original, state, runs, done_ms, *, extra_runs_before_ms):
+    earlier_ms = {run.slot_ms for run in runs.values() if run.slot_ms < extra_runs_before_ms and not run.was_requested}
+    return original(state, runs, done_ms | earlier_ms, extra_runs_before_ms=extra_runs_before_ms)
 
 
 @wrapper("_model.rules.runs:note_lapse", Workday("S42", first=2_002))

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._model import repairs
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
-from leaselib._model.records import CANCELLED_PREFIX
+from leaselib._model.records import CANCELLED_PREFIX, IMPORT_RUNNER
 from tests.support.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 from tests.support.job_states import NOW, M, job, lost, queued, run
 
@@ -16,9 +16,9 @@ def cancelled(slot_ms, **fields):
 
 
 CASES = {
-    "cancelled": ([failed(M), cancelled(2 * M)], {}, [M], 2 * M),
-    "cancelled and covering": ([failed(M), cancelled(2 * M)], COVERING, [], 2 * M),
-    "cancelled one-off": ([failed(M), cancelled(8 * M)], {"text": ONCE}, [], 8 * M),
+    "cancelled": ([failed(M), cancelled(2 * M)], {}, [M, 2 * M], 2 * M),
+    "cancelled and covering": ([failed(M), cancelled(2 * M)], COVERING, [2 * M], 2 * M),
+    "cancelled one-off": ([failed(M), cancelled(8 * M)], {"text": ONCE}, [8 * M], None),
     "failed one-off": ([failed(8 * M)], {"text": ONCE}, [8 * M], None),
     "rerun of a cancelled slot": (
         [cancelled(M), failed(BETWEEN, rerun_of=M), failed(NOW, rerun_of=2 * M)],
@@ -28,7 +28,7 @@ CASES = {
     ),
     "extra run of a covering job": ([EXTRA], COVERING, [], BETWEEN),
     "extra run after a covered failure": ([failed(M), run(2 * M), EXTRA], COVERING, [], BETWEEN),
-    "slot of the former schedule": ([TAKEN_OVER], {"changed": 0}, [BETWEEN], BETWEEN),
+    "extra run that was taken over": ([TAKEN_OVER], {"changed": 0}, [], BETWEEN),
     "recovered": ([failed(M), run(2 * M)], {}, [M], None),
     "failure no longer kept": ([run(M, "running")], {}, [], None),
 }
@@ -41,9 +41,37 @@ def test_missing_slots_and_the_slot_of_the_last_error(case):
     assert (found.failed_slots_ms(NOW), found.last_error_slot_ms()) == (missing_ms, last_error_ms)
 
 
-def test_cancelled_slot_can_be_repaired_by_name_once_no_other_is_missing():
-    assert review(cancelled(M)).needs(M, NOW)
-    assert not review(failed(M), cancelled(2 * M)).needs(2 * M, NOW)
+def test_rerun_without_a_slot_takes_a_cancelled_one_only_if_no_other_is_missing():
+    assert review(cancelled(M)).latest_slot_ms(NOW) == M
+    assert review(failed(M), cancelled(2 * M)).latest_slot_ms(NOW) == M
+
+
+@pytest.mark.parametrize(
+    ("runs", "metadata", "cancelled_ms"),
+    [
+        ([failed(M), cancelled(2 * M)], {}, {2 * M}),
+        ([cancelled(M), failed(2 * M)], {}, {M}),
+        ([cancelled(M), failed(BETWEEN, rerun_of=M)], {}, set()),
+        ([cancelled(BETWEEN, rerun_of=2 * M)], {"lost": [lost(2, 3)]}, {2 * M}),
+        ([run(3 * M)], {"lost": [lost(1, 1, "cancelled"), lost(2, 2, "failed")]}, {M}),
+    ],
+)
+def test_last_try_decides_whether_a_slot_counts_as_cancelled(runs, metadata, cancelled_ms):
+    assert review(*runs, **metadata).cancelled_ms() == cancelled_ms
+
+
+@pytest.mark.parametrize(
+    ("success", "metadata", "until_ms"),
+    [
+        (run(2 * M), {}, 2 * M),
+        (run(2 * M, attempt=2, started_ms=4 * M), {}, 4 * M),
+        (run(2 * M, started_ms=4 * M), {}, 2 * M),  # Its lease lapsed, but the call began earlier.
+        (run(2 * M, attempt=2, started_ms=4 * M, runner=IMPORT_RUNNER), {}, 2 * M),
+        (run(2 * M), {"done_until": 3 * M}, 3 * M),
+    ],
+)
+def test_function_without_ctx_has_done_the_slots_before_its_last_successful_call(success, metadata, until_ms):
+    assert review(failed(M), success, **metadata).done_until_ms == until_ms
 
 
 def test_pending_cancellation_has_not_ended_the_run():

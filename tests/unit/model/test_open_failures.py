@@ -40,11 +40,10 @@ def test_failed_slots_that_need_a_rerun(case):
         (failed(BETWEEN, rerun_of=2 * M), {}, True),
         (failed(5 * M, reason="takeover"), {}, True),
         (failed(5 * M, reason="manual", runner=IMPORT_RUNNER), {}, True),
-        (TAKEN_OVER, {"text": "Custom()"}, True),
-        (TAKEN_OVER, {"text": ONCE}, True),
-        (TAKEN_OVER, {"since": None}, True),
-        (TAKEN_OVER, {"since": 6 * M}, True),
-        (TAKEN_OVER, {"schedule": ["every 1 min", 6 * M, "ann", ""]}, True),
+        (TAKEN_OVER._replace(reason="manual", runner=IMPORT_RUNNER), {}, False),
+        (TAKEN_OVER, {"text": "Custom()"}, False),
+        (TAKEN_OVER, {"changed": 6 * M}, False),
+        (TAKEN_OVER._replace(run_input=None), {}, True),
     ],
 )
 def test_failure_stands_for_a_slot_unless_it_is_known_to_be_extra(second, metadata, is_slot):

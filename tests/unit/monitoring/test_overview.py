@@ -11,6 +11,7 @@ from leaselib import (
     overview,
 )
 from leaselib._model.enums import SkipReason
+from leaselib._model.metadata import FAILURE_REASONS
 from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.instance_info import register_instance, report_progress
@@ -53,4 +54,4 @@ def test_pause_postpones_next_slot(store):
 
 
 def test_every_stored_skip_reason_has_a_label():
-    assert set(SKIP_REASONS) == set(get_args(SkipReason))
+    assert set(SKIP_REASONS) == {*get_args(SkipReason), *FAILURE_REASONS}

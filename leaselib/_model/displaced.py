@@ -1,0 +1,41 @@
+"""Which slots a rerun or an extra run displaces.
+
+Such a run does not do the work of a slot that comes due meanwhile. So if the job needs each slot, that slot is lost
+instead of skipped. Only the first one counts, because later ones would have overlapped that slot's own run. A rerun
+therefore never adds more slots to the list than it takes off.
+"""
+
+from __future__ import annotations
+
+from leaselib._model.job_facts import JobFacts
+from leaselib._model.records import JobState, Record
+from leaselib._model.slots import next_slot_ms
+from leaselib.schedules import Schedule
+
+
+def displaced_slots_ms(facts: JobFacts, schedule: Schedule, run: Record) -> set[int]:
+    """Return the slots that a run displaces if it lasts until then. A resume or a new schedule has a new first slot."""
+    if not run.was_requested:
+        return set()
+    changes_ms = (facts.since_ms, facts.override and facts.override.since_ms, facts.pause and facts.pause.until_ms)
+    starts_ms = {run.slot_ms, *(time_ms - 1 for time_ms in changes_ms if time_ms and time_ms > run.slot_ms)}
+    return {slot_ms for start_ms in starts_ms if (slot_ms := next_slot_ms(schedule, start_ms)) is not None}
+
+
+def of_unfinished_runs_ms(state: JobState, schedule: Schedule) -> set[int]:
+    """Return the slots that the job's unfinished runs displace if they last until then."""
+    return {slot_ms for run in state.unfinished for slot_ms in displaced_slots_ms(state.facts, schedule, run)}
+
+
+def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) -> int | None:
+    """Return the last skipped slot if it was displaced. The store records it as an overlap, like any other.
+
+    The record shows this until another run starts. After that, only the instance whose claim was refused knows it,
+    and passes that slot as `known_ms`.
+    """
+    skip = state.facts.last_skip
+    if skip is None or skip.reason != "overlap":
+        return None
+    runs = filter(None, (state.newest, *state.unfinished))
+    is_displaced = any(skip.slot_ms in displaced_slots_ms(state.facts, schedule, run) for run in runs)
+    return skip.slot_ms if is_displaced or skip.slot_ms == known_ms else None
