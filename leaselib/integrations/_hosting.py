@@ -53,7 +53,7 @@ class UnconfiguredStore(Store):
         """Raise the error."""
         _raise_copy(self.error)
 
-    send_batch = diagnose = repair = _open_connection = _send_in_transaction = _confirm = _finish_in_transaction = fail
+    send_batch = diagnose = reindex = _open_connection = _send_in_transaction = _confirm = _finish_in_transaction = fail
 
 
 def _raise_copy(error: Exception) -> NoReturn:

@@ -923,14 +923,14 @@ class Store:
         """Check the store for unsafe settings, without changing anything, and return one finding per check."""
         return []
 
-    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:  # noqa: ARG002
+    def reindex(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:  # noqa: ARG002
         """Rebuild the job indexes from the job records, and return the number of jobs. Instances may keep running.
 
         Args:
             progress: A function that receives the number of finished jobs after each batch.
             timeout: The time limit per round trip, in seconds.
         """
-        raise ConfigurationError(f"{type(self).__name__} does not implement repair().")
+        raise ConfigurationError(f"{type(self).__name__} does not implement reindex().")
 
     def shards(self, jobs: Sequence[str], timeout: float) -> list[str]:  # noqa: ARG002
         """Return the name of each job's shard, such as a cluster node. The names are empty unless `sharded` is set."""
@@ -1018,6 +1018,7 @@ class Store:
     # Names from earlier releases. A subclass may override either name; see `_legacy.link_renamed_members`.
     acts = audit_log
     examine = diagnose
+    repair = reindex
     finish_inside = finish_in_transaction
     line = returning_line(open_connection)
     only_looks = flag_alias("is_read_only")

@@ -43,6 +43,7 @@ from leaselib.stores._index import scan_jobs, select_range
 _METHODS = {
     "audit_log": "acts",
     "diagnose": "examine",
+    "reindex": "repair",
     "execute": "trip",
     "finish_in_transaction": "finish_inside",
     "shards": "places",

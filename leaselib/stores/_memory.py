@@ -85,8 +85,8 @@ class MemoryStore(Store):
         """Return this store itself, because its queries never create anything."""
         return self
 
-    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:  # noqa: ARG002
-        """Rebuild the job indexes, as `Store.repair` describes."""
+    def reindex(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:  # noqa: ARG002
+        """Rebuild the job indexes, as `Store.reindex` describes."""
         with self._lock:
             self._data.indexes = SortedIndexes()
             for job, stored in self._data.jobs.items():

@@ -199,6 +199,7 @@ def test_hook_store_reports_that_it_cannot_pause():
     [
         ("acts", "audit_log"),
         ("examine", "diagnose"),
+        ("repair", "reindex"),
         ("places", "shards"),
         ("finish_inside", "finish_in_transaction"),
         ("_finish_inside", "_finish_in_transaction"),

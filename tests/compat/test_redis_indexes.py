@@ -68,7 +68,7 @@ def run_old(deployment, tmp_path_factory):
 
 @pytest.fixture
 def readers(deployment, store):
-    """A user who cannot repair the indexes, followed by one who can."""
+    """A user who cannot rebuild the indexes, followed by one who can."""
     with closing(RedisStore(create_user(deployment, without=WRITE_PERMISSIONS))) as read_only:
         yield read_only, store
 

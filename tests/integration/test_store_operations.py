@@ -106,7 +106,7 @@ CALLS = CHANGES | REPLICATED_STEPS | UNREPLICATED
 WITHOUT_REQUESTS = {
     *("after_fork", "close", "line", "open_connection", "read_only", "temporary_connections"),
     *("confirm", "finish_in_transaction", "finish_inside"),  # The caller's connection sets their limits.
-    *("diagnose", "examine", "repair", "shards", "places"),  # Each backend implements and tests these.
+    *("diagnose", "examine", "reindex", "repair", "shards", "places"),  # Each backend implements and tests these.
 }
 
 

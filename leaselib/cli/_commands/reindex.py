@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store, Progress() as progress:
-        jobs = store.repair(
+        jobs = store.reindex(
             progress=lambda done: progress.show(f"Reindexing: {pluralize(done, 'job')} indexed"), timeout=args.timeout
         )
     if args.json:

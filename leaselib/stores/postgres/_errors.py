@@ -98,7 +98,7 @@ def store_error(error: Exception, display_url: str, job: str | None = None) -> S
     elif sqlstate == CONNECTION_REJECTED:
         message += next((f". {fix}" for cause, fix in _REJECTION_ADVICE.items() if re.search(cause, single_line)), "")
     elif affected_job:
-        message += f". Inspect the stored rows of job {affected_job!r}, and repair or delete any that are invalid."
+        message += f". Inspect the stored rows of job {affected_job!r}, and correct or delete any that are invalid."
 
     translated = StoreError(message, transient=_is_transient(sqlstate), job=affected_job, locked=locked)
     translated.__cause__ = error

@@ -2,7 +2,7 @@
 
 `sql/functions/` holds the current form of every function, by subject. Each upgrade applies all of its files in name
 order. `sql/tables/NNNN.sql` holds the changes to tables and types in version NNNN, and is frozen once released.
-All files are PL/pgSQL fragments that run inside `sql/migrate.sql`. All but `0001.sql` must be repeatable, for a repair.
+All files are PL/pgSQL fragments that run inside `sql/migrate.sql`. All but `0001.sql` must be safe to repeat.
 
 An existing database receives an edit only when `VERSION` increases. To change what the SQL does:
 

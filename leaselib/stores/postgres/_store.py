@@ -12,7 +12,7 @@ from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import MAX_IDLE_CONNECTIONS, Connection, Deadline
 from leaselib.stores._drivers import reject_installed_driver
 from leaselib.stores._finding import Finding
-from leaselib.stores._repair import finish_repair
+from leaselib.stores._reindex import finish_reindex
 from leaselib.stores._urls import invocation_for
 from leaselib.stores.postgres import _diagnostics
 from leaselib.stores.postgres._schema import DEFAULT_SCHEMA
@@ -21,7 +21,7 @@ _driver_error: ImportError | None = None
 try:
     from psycopg import Error
 
-    from leaselib.stores.postgres import _repair, _setup, _transactions
+    from leaselib.stores.postgres import _reindex, _setup, _transactions
     from leaselib.stores.postgres._config import parse_config
     from leaselib.stores.postgres._connection import PostgresConnection
     from leaselib.stores.postgres._connector import Connector
@@ -137,11 +137,11 @@ class PostgresStore(Store):
         findings += _diagnostics.check_schema(self._config.schema)
         return [*findings, _diagnostics.check_network(self._config.hosts, self._config.sslmode)]
 
-    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
-        """Rebuild the job indexes, as `Store.repair` describes."""
+    def reindex(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+        """Rebuild the job indexes, as `Store.reindex` describes."""
         self.ping(timeout=timeout)  # This reports a missing or outdated schema.
         with self._temporary_session(Deadline(timeout)) as session:
-            return finish_repair(_repair.repair_indexes(session, self._config, timeout), progress)
+            return finish_reindex(_reindex.reindex(session, self._config, timeout), progress)
 
     def _location(self) -> object:
         """Add the libpq parameters that select a database, which `repr` omits."""

@@ -40,7 +40,7 @@ from leaselib.stores.redis._index_reader import IndexSearch
 from leaselib.stores.redis._index_suspects import Cursors
 from leaselib.stores.redis._index_upkeep import ChangedJobs, IndexUpkeep, brief_deadline, has_lease_requests
 from leaselib.stores.redis._keys import KeyPair, Keyspace
-from leaselib.stores.redis._repair import IndexRepair
+from leaselib.stores.redis._reindex import Reindexer
 from leaselib.stores.redis._router import Router
 from leaselib.stores.redis._scan import complete_scan
 from leaselib.stores.redis._topology import Node, create_topology
@@ -127,10 +127,10 @@ class RedisConnection:
         """Return the address of each job's cluster node, or an empty string if it has none."""
         return ["" if node is None else str(node) for node in self._executor.nodes_of(jobs, Deadline(timeout))]
 
-    def repair(self, progress: Callable[[int], None] | None, timeout: float) -> int:
+    def reindex(self, progress: Callable[[int], None] | None, timeout: float) -> int:
         """Rebuild the indexes, and return the number of jobs."""
         try:
-            return IndexRepair(self._executor, timeout).run(progress or (lambda _: None))
+            return Reindexer(self._executor, timeout).run(progress or (lambda _: None))
         except DRIVER_ERRORS as error:
             raise self._executor.store_error(error) from error
 

@@ -22,7 +22,7 @@ ACL_RULES = (
 Older ACLs lack the last four. Reading the due stored jobs needs ZRANGEBYLEX. Every other use has a slower fallback.
 """
 
-REPAIR_ACL_RULES = "+scan +hscan +sscan +zscan"
+REINDEX_ACL_RULES = "+scan +hscan +sscan +zscan"
 """The permissions that only `leaselib reindex` needs."""
 
 PROVIDER_FAILURE = "credential_provider failed"
@@ -51,7 +51,7 @@ _PERMANENT_ERRORS = {
         "denied permission to set client_name. Remove it from the URL, or run ACL SETUSER <user> +client|setname"
     ),
     "(noperm|no permission).*'[hsz]?scan'": (
-        f"denied permission to list keys. Run ACL SETUSER <user> {REPAIR_ACL_RULES}, or use an administrator's URL"
+        f"denied permission to list keys. Run ACL SETUSER <user> {REINDEX_ACL_RULES}, or use an administrator's URL"
     ),
     "noauth|wrongpass|authenticat|authorizat|password": (
         "rejected the username or password. Check the URL and the server's ACL. "

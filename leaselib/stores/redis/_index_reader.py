@@ -1,6 +1,6 @@
 """Answer FindJobs from the indexes, after checking the entries that may be wrong.
 
-Wrong entries are repaired. If that is impossible, as for a read-only user, the response is corrected instead.
+Wrong entries are rewritten. If that is impossible, as for a read-only user, the response is corrected instead.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from leaselib.stores.redis._index_upkeep import Entries, inspect_jobs
 MAX_PAGE_READS = 8
 """How often a page is read at most. After that, it may contain jobs that have not been checked."""
 JOBS_PER_CHECK = 1000
-"""How many jobs are repaired at a time, so that a migration makes progress even if its request times out."""
+"""How many jobs are reindexed at a time, so that a migration makes progress even if its request times out."""
 MAX_INSPECTION_S = 2.0
 """How long a frozen cluster node can delay a search."""
 
@@ -106,7 +106,7 @@ class IndexSearch:
             return self._answer_without_indexes(request, error)
 
     def _check(self, candidates: Iterable[str]) -> bool:
-        """Compare the jobs with their entries and repair these. Return whether pages must be read again."""
+        """Compare the jobs with their entries and rewrite these. Return whether pages must be read again."""
         jobs = sorted({job for job in candidates if job not in self._actual and job not in self._unavailable})
         outdated = [self._check_jobs(batch) for batch in batched(jobs, JOBS_PER_CHECK)]
         return any(outdated)
@@ -124,8 +124,8 @@ class IndexSearch:
         self._inspect(indexed)
         inspected = [job for job in jobs if job in self._actual]
         wrong = [job for job in inspected if self._actual[job] != indexed[job] or job in self._suspects.damaged]
-        repaired = self._repair({job: stamps[job] for job in wrong})
-        self._corrections |= {job: _Correction(indexed[job], self._actual[job]) for job in wrong if job not in repaired}
+        fixed = self._reindex({job: stamps[job] for job in wrong})
+        self._corrections |= {job: _Correction(indexed[job], self._actual[job]) for job in wrong if job not in fixed}
         is_outdated = bool(wrong) or len(inspected) < len(candidates)
         self._are_pages_current &= not is_outdated
         return is_outdated
@@ -142,15 +142,15 @@ class IndexSearch:
             else:
                 self._actual[job] = indexed[job] or _MALFORMED_JOB
 
-    def _repair(self, stamps: Mapping[str, str]) -> set[str]:
+    def _reindex(self, stamps: Mapping[str, str]) -> set[str]:
         """Return the jobs whose entries were replaced."""
         if self._read_only:
             return set()
-        operations = [self._encode_repair(job, stamp) for job, stamp in stamps.items()]
+        operations = [self._encode_reindex(job, stamp) for job, stamp in stamps.items()]
         results = self._executor.run(operations, self._deadline)
         return {job for job, result in zip(stamps, results, strict=True) if isinstance(result, Result) and result.value}
 
-    def _encode_repair(self, job: str, stamp: str) -> Operation:
+    def _encode_reindex(self, job: str, stamp: str) -> Operation:
         if not self._sharded:
             return self._executor.on_job(job, "reindex_job")
         tokens = self._suspects.expired_tokens.get(job, [])

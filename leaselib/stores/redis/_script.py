@@ -32,7 +32,7 @@ SOURCE_FILES = (
     "early_exit.lua",  # A batch with claims ends here.
     "index_marks.lua",
     "index_read.lua",
-    "index_repair.lua",
+    "reindex.lua",
     "queries.lua",
     "purge.lua",
     "entries.lua",

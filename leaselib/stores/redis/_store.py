@@ -112,7 +112,7 @@ class RedisStore(Store):
 
         return diagnose(self._config, self._shared.topology, timeout)
 
-    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+    def reindex(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
         """Rebuild the job indexes from the job records, and return the number of jobs. Instances may keep running.
 
         Args:
@@ -124,7 +124,7 @@ class RedisStore(Store):
                 keep the others from being indexed.
         """
         with closing(self._open_connection()) as connection:
-            return connection.repair(progress, timeout_s(timeout))
+            return connection.reindex(progress, timeout_s(timeout))
 
     def _init_process_state(self) -> None:
         super()._init_process_state()

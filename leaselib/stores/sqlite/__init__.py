@@ -8,7 +8,7 @@ The lease rules run in Python (`_model.rules`), inside a transaction. A batch of
     _table          reads and writes the rows (`_queries`, `_codec`)
 
 `_file` opens the database, `_filesystem` detects unsafe locations, and `_schema` creates the tables. `_handle` keeps a
-forked child from inheriting the open file. `_transactions` uses the application's own connection, `_repair` rebuilds
+forked child from inheriting the open file. `_transactions` uses the application's own connection, `_reindex` rebuilds
 the job indexes, and `_diagnostics` checks the file.
 """
 

@@ -13,8 +13,8 @@ from typing import TypeVar
 from leaselib._model.requests import READ_REQUESTS, AnyRequest, Ping, RawResponse
 from leaselib._util import clock
 from leaselib.errors import StoreError
-from leaselib.stores._repair import RepairedJob
-from leaselib.stores.sqlite import _locking, _repair
+from leaselib.stores._reindex import IndexedJob
+from leaselib.stores.sqlite import _locking, _reindex
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import is_full, is_locked, needs_reopening, store_error
 from leaselib.stores.sqlite._file import DatabaseFile
@@ -53,11 +53,11 @@ class SQLiteConnection:
             responses += [store_error(error, self._config.path)] * unanswered
         return responses
 
-    def repair_indexes(self, timeout: float) -> Iterator[list[RepairedJob]]:
+    def reindex(self, timeout: float) -> Iterator[list[IndexedJob]]:
         """Rebuild the namespace's job indexes. Yield the jobs of each transaction."""
         last_id = 0
         while True:
-            work = partial(_repair.repair_batch, namespace=self._config.namespace, after_id=last_id)
+            work = partial(_reindex.reindex_batch, namespace=self._config.namespace, after_id=last_id)
             try:
                 jobs, last_id = self._write(work, now_s() + min(timeout, threading.TIMEOUT_MAX))
             except (sqlite3.Error, OSError) as error:

@@ -10,7 +10,7 @@ import sqlite3
 
 from leaselib._util import randomness
 from leaselib._util.clock import Clock
-from leaselib.stores.sqlite import _codec, _repair
+from leaselib.stores.sqlite import _codec, _reindex
 
 VERSION = 1
 
@@ -156,7 +156,7 @@ def _add_job_indexes(db: _Executor) -> None:
             f"WHERE {_codec.INDEX_CONDITIONS[index_name]}"
         )
     if not has_indexes:
-        _repair.repair_all(db)
+        _reindex.reindex_all(db)
 
 
 def _has_job_column(db: _Executor, name: str) -> bool:

@@ -15,7 +15,7 @@ from leaselib._util.validation import check_bool, check_choice
 from leaselib.stores._base import DEFAULT_TIMEOUT_S, Store
 from leaselib.stores._connection import Connection
 from leaselib.stores._finding import Finding
-from leaselib.stores._repair import finish_repair
+from leaselib.stores._reindex import finish_reindex
 from leaselib.stores._urls import sqlite_url
 from leaselib.stores.sqlite import _diagnostics
 from leaselib.stores.sqlite._config import SYNCHRONOUS_LEVELS, SQLiteConfig, parse_path
@@ -83,10 +83,10 @@ class SQLiteStore(Store):
         """
         return _diagnostics.diagnose(self._config())
 
-    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
-        """Rebuild the job indexes, as `Store.repair` describes."""
+    def reindex(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+        """Rebuild the job indexes, as `Store.reindex` describes."""
         with closing(SQLiteConnection(self._config(), self._write_gate)) as connection:
-            return finish_repair(connection.repair_indexes(timeout), progress)
+            return finish_reindex(connection.reindex(timeout), progress)
 
     def _config(self) -> SQLiteConfig:
         return SQLiteConfig(

@@ -55,7 +55,7 @@ STORE_MEMBERS_FOR_USERS = words("""
     put_job put_jobs get_job find_jobs delete_job
     pause resume paused_handlers reschedule preview_reschedule run_now rerun dismiss cancel cancel_all purge
     jobs has_job status runs recent_runs get unfinished instances instances_with_job audit_log
-    now ping diagnose repair read_only close
+    now ping diagnose reindex read_only close
 """)
 STORE_MEMBERS_FOR_AUTHORS = words("""
     claim probe heartbeat finish release confirm finish_in_transaction
@@ -177,7 +177,7 @@ NAMED_DEFAULTS = {"prometheus_default_registry": prometheus_client.REGISTRY, "sy
 # Names from earlier releases. The page on upgrading lists them instead.
 ALIASES = words("""
     Act ClaimAnswer Setting schedule_of
-    Store.acts Store.examine Store.finish_inside Store.line Store.only_looks Store.places Store.scattered
+    Store.acts Store.examine Store.finish_inside Store.line Store.only_looks Store.places Store.repair Store.scattered
     PostgresStore.shown PostgresStore.make_schema MemoryStore.trip ProgressView.part Instance.blocked
 """)
 

@@ -255,11 +255,11 @@ def test_rows_read_do_not_depend_on_the_number_of_jobs(server, store, app_connec
     assert 20 <= rows_read < 50
 
 
-def test_repair_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(store, admin, monkeypatch):
+def test_reindex_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(store, admin, monkeypatch):
     def indexes():
         return [find_jobs(store, name, handler="send") for name in ("all", "due", "overdue", "lost", "failed")]
 
-    monkeypatch.setattr("leaselib.stores.postgres._repair.REPAIR_BATCH", 2)
+    monkeypatch.setattr("leaselib.stores.postgres._reindex.REINDEX_BATCH", 2)
     for due_ms, job in enumerate("abcde"):
         store.send_request(
             UpdateJobMetadata.of(job, {"handler": "send", "due": due_ms, "overdue_after": 9, "lost_at": 1})
@@ -270,9 +270,9 @@ def test_repair_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(s
     admin.execute("INSERT INTO leaselib.job_indexes VALUES ('default', 'failed', 0, 'a'), ('default', 'all', 0, 'x')")
     assert indexes() != expected
     reported = []
-    assert store.repair(progress=reported.append) == 5
+    assert store.reindex(progress=reported.append) == 5
     assert (indexes(), reported[-3:]) == (expected, [2, 4, 5])
 
     admin.execute("""UPDATE leaselib.jobs SET notes = '{"lost": 1}' WHERE job IN ('b', 'c')""")
     with raises_permanent("2 of 5 jobs is malformed.*'b'"):
-        store.repair()
+        store.reindex()

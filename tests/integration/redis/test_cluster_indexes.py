@@ -87,7 +87,7 @@ def test_delayed_index_write_does_not_undo_a_later_put(store, other):
     assert find(other, "due") == ["job"]
 
 
-def test_delayed_repair_does_not_undo_a_later_put(store, other):
+def test_delayed_reindex_does_not_undo_a_later_put(store, other):
     store.send_request(put_due_job(store, "job"))
     with before("store_entries", lambda: put_due_job(store, "job")):
         find(other, "due")

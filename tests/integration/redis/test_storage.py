@@ -173,7 +173,7 @@ def test_newer_layout_is_never_modified(server, store):
         assert "purge" not in str(error)
 
 
-def test_forced_purge_repairs_bad_metadata_and_wrong_key_types(server, store):
+def test_forced_purge_removes_bad_metadata_and_wrong_key_types(server, store):
     admin = server.client()
     admin.set(runs_key("string"), "x")
     admin.hset(runs_key("metadata"), mapping={"version": "1", "count": "0", "notes": "x"})

@@ -93,11 +93,11 @@ def test_ordinary_run_needs_five_statements(store):
     assert find_jobs(store, "overdue") == {"job": slot_ms + 1010}
 
 
-def test_repair_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(store, db, monkeypatch):
+def test_reindex_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(store, db, monkeypatch):
     def indexes():
         return [find_jobs(store, name, handler="send") for name in ("all", "due", "overdue", "lost", "failed")]
 
-    monkeypatch.setattr("leaselib.stores.sqlite._repair.REPAIR_BATCH", 2)
+    monkeypatch.setattr("leaselib.stores.sqlite._reindex.REINDEX_BATCH", 2)
     for due_ms, job in enumerate("abcde"):
         store.send_request(
             UpdateJobMetadata.of(job, {"handler": "send", "due": due_ms, "overdue_after": 9, "lost_at": 1})
@@ -106,9 +106,9 @@ def test_repair_rebuilds_damaged_indexes_in_batches_and_reports_malformed_jobs(s
     db.execute("UPDATE leaselib_jobs SET index_all = NULL, index_due = 77, index_failed = 0, index_lost = NULL")
     assert indexes() != expected
     reported = []
-    assert store.repair(progress=reported.append) == 5
+    assert store.reindex(progress=reported.append) == 5
     assert (indexes(), reported[-3:]) == (expected, [2, 4, 5])
 
     db.execute("""UPDATE leaselib_jobs SET notes = '{"lost": 1}' WHERE name IN ('b', 'c')""")
     with raises_permanent("2 of 5 jobs is malformed.*'b'"):
-        store.repair()
+        store.reindex()

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 
 from leaselib.stores._connection import Deadline
-from leaselib.stores._repair import REPAIR_BATCH, RepairedJob
+from leaselib.stores._reindex import REINDEX_BATCH, IndexedJob
 from leaselib.stores._validation import validate_metadata
 from leaselib.stores.postgres._config import PostgresConfig
 from leaselib.stores.postgres._schema import quote_identifier
@@ -15,11 +15,11 @@ from leaselib.stores.postgres._session import Session
 _BEFORE_FIRST_ENTRY = json.dumps(["", 0, ""])
 
 
-def repair_indexes(session: Session, config: PostgresConfig, timeout_s: float) -> Iterator[list[RepairedJob]]:
+def reindex(session: Session, config: PostgresConfig, timeout_s: float) -> Iterator[list[IndexedJob]]:
     """Delete the stale entries, then add the missing ones. Yield the jobs of each batch."""
 
     def call(function: str, after: str) -> str:
-        arguments = f"{session.quote_literal(config.namespace)}, {session.quote_literal(after)}, {REPAIR_BATCH}"
+        arguments = f"{session.quote_literal(config.namespace)}, {session.quote_literal(after)}, {REINDEX_BATCH}"
         sql = (
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "
             f"SELECT {quote_identifier(config.schema)}.{function}({arguments})"
@@ -35,9 +35,9 @@ def repair_indexes(session: Session, config: PostgresConfig, timeout_s: float) -
         last_job = jobs[-1][0]
 
 
-def _inspect(job: str, metadata: object) -> RepairedJob:
+def _inspect(job: str, metadata: object) -> IndexedJob:
     try:
         validate_metadata(metadata)
     except ValueError as error:
-        return RepairedJob(job, problem=str(error))
-    return RepairedJob(job)
+        return IndexedJob(job, problem=str(error))
+    return IndexedJob(job)

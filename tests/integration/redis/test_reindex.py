@@ -8,8 +8,8 @@ import pytest
 from leaselib import StoreError
 from leaselib._model import requests
 from leaselib.cli import _interaction, main
-from leaselib.stores.redis import _repair
-from leaselib.stores.redis._errors import ACL_RULES, REPAIR_ACL_RULES
+from leaselib.stores.redis import _reindex
+from leaselib.stores.redis._errors import ACL_RULES, REINDEX_ACL_RULES
 from tests.support.claims import due, win
 from tests.support.redis_data import (
     JOB_SET_KEY,
@@ -74,7 +74,7 @@ def test_lost_indexes_are_rebuilt(deployment, store, connect):
     for key in index_keys(deployment):
         client_for(deployment, JOB_SET_KEY).delete(key)
     assert find(store, "all") == []
-    assert store.read_only().repair() == len(jobs)
+    assert store.read_only().reindex() == len(jobs)
     assert indexed(store) == before
 
 
@@ -86,15 +86,15 @@ def test_entries_of_vanished_jobs_are_removed(deployment, store):
     client = client_for(deployment, JOB_SET_KEY)
     for key in client.keys("*:index:due*") + client.keys("*:index:all*"):
         client.zadd(key, {"no entry": 0, '"send"062135596800008no entry': 0})
-    assert store.repair() == 0
+    assert store.reindex() == 0
     assert index_keys(deployment) == []
 
 
 def test_jobs_are_read_in_pages_and_progress_is_reported(store, monkeypatch):
-    monkeypatch.setattr(_repair, "PAGE_SIZE", 10)
+    monkeypatch.setattr(_reindex, "PAGE_SIZE", 10)
     store.send_requests([requests.UpdateJobMetadata.of(f"job-{number}", {"since": 1}) for number in range(200)])
     reports = [0]
-    assert store.repair(progress=reports.append) == reports[-1] == count(store, "all") == 200
+    assert store.reindex(progress=reports.append) == reports[-1] == count(store, "all") == 200
     assert all(0 <= later - earlier <= 30 for earlier, later in itertools.pairwise(reports))
 
 
@@ -106,15 +106,15 @@ def test_malformed_jobs_are_reported_after_the_others_are_indexed(deployment, st
     client = client_for(deployment, JOB_SET_KEY)
     client.delete(*client.keys("*:index:failed*"))
     with pytest.raises(StoreError, match=r"2 of 3 jobs could not be indexed\..*'bad .*malformed"):
-        store.repair()
+        store.reindex()
     assert "good" in find(store, "failed")
 
 
 def test_missing_permission_is_named(primary, connect):
     put_due_job(connect(primary.url()), "job")
-    error = assert_permanent(connect(create_user(primary, acl=ACL_RULES)).repair, "permission to list keys")
-    assert REPAIR_ACL_RULES in str(error)
-    assert connect(create_user(primary, acl=f"{ACL_RULES} {REPAIR_ACL_RULES}")).repair() == 1
+    error = assert_permanent(connect(create_user(primary, acl=ACL_RULES)).reindex, "permission to list keys")
+    assert REINDEX_ACL_RULES in str(error)
+    assert connect(create_user(primary, acl=f"{ACL_RULES} {REINDEX_ACL_RULES}")).reindex() == 1
 
 
 def test_command_restores_the_stored_jobs_after_the_loss_of_the_index_node(cluster, connect, capsys, monkeypatch):
@@ -124,7 +124,7 @@ def test_command_restores_the_stored_jobs_after_the_loss_of_the_index_node(clust
     job = job_on(cluster, cluster.other_node(index_node))
     put_due_job(store, job)
     index_node.client().flushall()
-    assert main(["repair", cluster.url(), "--json"]) == 0
+    assert main(["reindex", cluster.url(), "--json"]) == 0
     output = capsys.readouterr()
     assert json.loads(output.out) == {"jobs": 1}
     assert "1 job indexed" in output.err
@@ -132,6 +132,6 @@ def test_command_restores_the_stored_jobs_after_the_loss_of_the_index_node(clust
 
 
 def test_command_creates_nothing_in_a_mistyped_namespace(primary, capsys):
-    assert main(["repair", f"{primary.url()}?namespace=typo"]) == 0
+    assert main(["reindex", f"{primary.url()}?namespace=typo"]) == 0
     assert "'typo' has no jobs" in capsys.readouterr().out
     assert primary.contents() == {}

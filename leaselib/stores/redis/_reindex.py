@@ -1,7 +1,7 @@
-"""Rebuild the indexes from the jobs' own keys. See `lua/index_repair.lua`.
+"""Rebuild the indexes from the jobs' own keys. See `lua/reindex.lua`.
 
 Each step reads one page of a SCAN command, so memory stays flat. Each write is atomic or conditional, and nothing is
-cleared first, so instances can keep running and an interrupted repair does no harm.
+cleared first, so instances can keep running and an interrupted reindex does no harm.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ PAGE_SIZE = 1000
 _DUE_TIME_DIGITS = 15
 
 
-class IndexRepair:
+class Reindexer:
     """Rebuilds the indexes of one namespace."""
 
     def __init__(self, executor: ScriptExecutor, timeout: float) -> None:
@@ -90,7 +90,7 @@ class IndexRepair:
             ((cursor, page),) = self._send([command])
             nodes.add(command.node)
             if len(nodes) > 1:  # A cursor is valid only on the server that issued it.
-                raise StoreError("The cluster has changed during the repair. Run it again.", transient=True)
+                raise StoreError("The cluster has changed during the reindex. Run it again.", transient=True)
             yield list(skip_invalid(lambda item: item.decode(errors="surrogatepass"), page))
             if cursor == b"0":
                 return
