@@ -409,8 +409,9 @@ class Scheduler(ForeignMethodHints):
     def on_problem(self, func: A) -> A:
         """Call `func(subject, text)` when a job or the store needs attention.
 
-        The text says what happened and what to do, and includes the traceback of a failure. Each instance sends a
-        subject at most once an hour. The function runs on the listeners' thread, and its exceptions are only logged.
+        The text says what happened and what to do, and includes the traceback of a failure. All instances
+        together report a problem at most once an hour. The function runs on a thread of its own. If it raises, the
+        exception is logged, and the alert is sent later if the problem remains.
 
         Args:
             func: A function that takes a one-line subject and a text, such as Django's `mail_admins`.
@@ -422,6 +423,8 @@ class Scheduler(ForeignMethodHints):
             ConfigurationError: The function is async, or cannot be called with two arguments.
         """
         self._application.listeners.add_alert(func)
+        if runtime := self._launcher.runtime:
+            runtime.resume_alerts()
         return func
 
     # Stored jobs

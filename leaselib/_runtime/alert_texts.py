@@ -3,79 +3,109 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from leaselib._config.options import JobOptions
+from leaselib._model.diagnostics import shorten
 from leaselib._model.lost_slots import NEEDS_NO_RERUN
 from leaselib._model.metadata import LOST_REASONS, format_skip_count
 from leaselib._model.records import Record
 from leaselib._monitoring.causes import format_utc
 from leaselib._monitoring.display import SKIP_REASONS
+from leaselib._runtime.alert_ledger import Alert
 from leaselib._runtime.failures import Failure
-from leaselib._util.clock import from_ms
+from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import escape
 from leaselib._util.suggestions import suggest_command
 from leaselib.events import Event
 
 TRANSIENT_STORE_ERRORS = ("unreachable", "locked")
+MAX_TRACEBACK_LENGTH = 16 * 1024
+MAX_NAMED_JOBS = 10
+MAX_SETTLING_MS = 300_000
+"""How long after a downtime an instance may still record the slots that it has cost."""
 
+_LOST_SLOTS = "lost slots"
+_URL_PASSWORD = re.compile(r"""(\w{0,20}://[^\s:/\[]*:)(?:(?!["'][,}\]]|://)\S)+(?=@)""")
+"""Matches up to the last `@` of a URL, which also ends at the next URL or with its string in JSON."""
+_WEB_PORT = re.compile(r"https?://[^:]+:\d{1,5}[/?#]")
 _SECRETS = (
-    re.compile(r"(://[^\s:/]*:)(?!\d+/)\S+(?=@)"),  # Digits before a slash are a port.
     re.compile(r"([?&][\w-]*(?:key|secret|sig|signature|token)=)[^\s&'\"]+", re.IGNORECASE),
     re.compile(r"""(password=)(?:'[^'\n]*'|"[^"\n]*"|[^\s&'"]+)""", re.IGNORECASE),
 )
 
 
 class Incident(NamedTuple):
-    """An event, with what the instance knew about its run and job at that moment."""
+    """An event, with what is known about its run and its job's options."""
 
     event: Event
     failure: Failure | None = None
     record: Record | None = None
-    covers_missed: bool = False
+    options: JobOptions | None = None
+
+    @property
+    def covers_missed(self) -> bool:
+        """Whether the job's next success does the missing work."""
+        return self.options is not None and self.options.covers_missed
 
 
-class Problem(NamedTuple):
-    """Something that needs an operator. The stored jobs of one handler share a subject."""
-
-    subject: str
-    summary: str
-    advice: str
-
-
-def find_problem(incident: Incident) -> Problem | None:
-    """Return the problem that an event stands for, or None if nobody has to act."""
-    event = incident.event
+def build_alert(incident: Incident) -> Alert | None:
+    """Return the alert for an event, or None if nobody has to act."""
+    event, failure = incident.event, incident.failure
     if _is_harmless(incident):
         return None
-    if event.name == "store_error":
-        return _store_problem(event)
-    predicate, summary, advice = _describe_job_problem(incident)
-    return Problem(_clean_line(f"{event.handler or event.job} {predicate}"), summary, advice)
+    alert = _describe_store_error(event) if event.name == "store_error" else _describe_job_problem(incident)
+    return alert._replace(
+        summary="\n\n".join(filter(None, (alert.summary, _mask(event.error or "")))),
+        traceback="" if failure is None else shorten(_mask(failure.traceback), MAX_TRACEBACK_LENGTH),
+        runner=event.runner,
+    )
 
 
-def format_text(problem: Problem, incident: Incident) -> str:
-    """Return an alert's text, without control characters and recognizable credentials."""
-    event = incident.event
-    origin = f"Reported by instance {event.runner}. This subject is held back for the next hour."
-    traceback = None if incident.failure is None else incident.failure.traceback
-    paragraphs = (problem.summary, event.error, problem.advice, traceback, origin)
-    return "\n".join(map(_clean_line, "\n\n".join(filter(None, paragraphs)).split("\n")))
-
-
-def as_one_of_many(problem: Problem, event: Event) -> Problem:
-    """Return a problem under the subject that all further problems of its kind share."""
-    kind = {"skip": "lost slots", "lost": "lost leases"}.get(event.name, event.name)
+def as_one_of_many(alert: Alert) -> Alert:
+    """Return an alert under the topic that all further problems of its kind share."""
+    kind = {"lost": "lost leases"}.get(alert.kind, alert.kind)
     summary = (
         f"Too many jobs have this kind of problem to report each one. {suggest_command('status')} lists them all."
-        f"\n\n{problem.summary}"
+        f"\n\n{alert.summary}"
     )
-    return Problem(f"More jobs have problems ({kind})", summary, problem.advice)
+    return alert._replace(topic="", subject=f"More jobs have problems ({kind})", summary=summary)
 
 
-def _clean_line(line: str) -> str:
+def format_alert(alert: Alert, still_affected: Sequence[str], *, needs_rerun: bool) -> tuple[str, str]:
+    """Return the subject and the text, without control characters.
+
+    Args:
+        alert: The alert.
+        still_affected: If the alert was delayed, the jobs that still have the problem.
+        needs_rerun: Whether a repair would make a call for one of the alert's jobs.
+    """
+    subject, others = alert.subject, ""
+    if alert.topic == _LOST_SLOTS and len(alert.jobs) > 1:
+        subject = "Several jobs have lost slots"
+    if still_affected:
+        others = f"This alert was delayed. The problem remains for {_name_jobs(still_affected)}."
+    elif len(alert.jobs) > 1:
+        others = f"The same has happened to {_name_jobs(alert.jobs[:-1])}."
+    rerun = alert.rerun_advice
+    if rerun and not needs_rerun:
+        rerun = f"At present, there is nothing to rerun. {suggest_command('status')} shows if that changes."
+    origin = f"Reported by instance {alert.runner}. Further alerts of this kind are held back for an hour."
+    paragraphs = (alert.summary, others, f"{alert.advice} {rerun}".strip(), alert.traceback, origin)
+    return escape(subject), "\n".join(map(escape, "\n\n".join(filter(None, paragraphs)).split("\n")))
+
+
+def _name_jobs(jobs: Sequence[str]) -> str:
+    return ", ".join(map(repr, jobs[-MAX_NAMED_JOBS:])) + (" and others" if len(jobs) > MAX_NAMED_JOBS else "")
+
+
+def _mask(text: str) -> str:
+    """Hide the recognizable credentials in an error. Job names are left alone, because commands need them."""
+    text = _URL_PASSWORD.sub(lambda match: match[0] if _WEB_PORT.match(match[0]) else f"{match[1]}***", text)
     for secret in _SECRETS:
-        line = secret.sub(r"\1***", line)
-    return escape(line)
+        text = secret.sub(r"\1***", text)
+    return text
 
 
 def _is_harmless(incident: Incident) -> bool:
@@ -91,19 +121,23 @@ def _is_harmless(incident: Incident) -> bool:
 
 
 def _is_extra_run(record: Record | None) -> bool:
-    return record is not None and record.reason == "manual" and record.rerun_of_ms is None
+    return record is not None and (record.was_requested or record.reason == "manual") and record.rerun_of_ms is None
 
 
-def _describe_job_problem(incident: Incident) -> tuple[str, str, str]:
-    """Return the end of the subject, the summary and the advice."""
+def _describe_job_problem(incident: Incident) -> Alert:
+    """Return an alert whose topic is the job, or the handler of a stored job. All lost slots share one topic."""
     event, failure, record, _ = incident
+    job, owner = str(event.job), str(event.handler or event.job)
     slot = format_utc((event.slot or event.at) if record is None else from_ms(record.original_ms))
-    # Without its record, a rerun is known only by the time of its request, and not by the slot that it repeats.
-    may_be_rerun = record is None and event.name in ("interrupted", "blocked")
-    run = f"The run of job {event.job!r} {'that was due or requested at' if may_be_rerun else 'for'} {slot}"
+    run = f"The run of job {job!r} for {slot}"
+
+    def alert(predicate: str, summary: str, advice: str, rerun_advice: str = "") -> Alert:
+        subject = f"{owner} {predicate}"
+        return Alert(event.name, owner, subject, summary, advice, rerun_advice, since_ms=to_ms(event.at), jobs=(job,))
+
     if event.name == "failed":
         predicate = "failed" if failure is None else f"failed ({type(failure.exception).__name__})"
-        return predicate, f"{run} failed.", f"Fix the cause first. {_advise_on_run(incident)}"
+        return alert(predicate, f"{run} failed.", *_advise_on_run(incident, "Fix the cause first."))
     if event.name == "interrupted":
         cause = (
             "It was cut off, and the job's next run started before an instance could take it over."
@@ -111,54 +145,72 @@ def _describe_job_problem(incident: Incident) -> tuple[str, str, str]:
             else "Each attempt hung or ended with its process. Check for restarts and a lack of memory."
         )
         restart = "If the function hung, restart its process first, because that call may still do the work."
-        return "did not finish", f"{run} did not finish. {cause}", f"{restart} {_advise_on_run(incident)}"
+        return alert("did not finish", f"{run} did not finish. {cause}", *_advise_on_run(incident, restart))
     if event.name == "lost":
-        return _describe_lost_lease(event, run)
+        check = f"Check the run's outcome with {suggest_command('runs', job)}."
+        if event.reason in ("cancelled", "timeout"):
+            cause = "was cancelled, but" if event.reason == "cancelled" else "has exceeded max_runtime, and"
+            summary = f"{run} {cause} its function is still running on instance {event.runner}."
+            return alert("hangs", summary, f"{_advise_on_hang(incident)} {check}")._replace(kind="hang")
+        summary = f"{run} lost its lease, so the store may not record this attempt's outcome."
+        return alert("lost its lease", summary, f"If the run has attempts left, the function is called again. {check}")
     if event.name == "skip":
         count = event.count or 1
         slots = f"its slot at {slot}" if count == 1 else f"{format_skip_count(count)} slots, the first at {slot}"
-        summary = f"Job {event.job!r} did not run for {slots}: {SKIP_REASONS[str(event.reason)]}."
-        return "has lost slots", summary, _advise_rerun()
+        summary = f"Job {job!r} did not run for {slots}: {SKIP_REASONS[str(event.reason)]}."
+        advice = f"{suggest_command('status --lost')} lists the lost slots of all jobs."
+        since_ms = max(to_ms(event.slot or event.at), to_ms(event.at) - MAX_SETTLING_MS)
+        return alert("has lost slots", summary, advice, _advise_rerun())._replace(topic=_LOST_SLOTS, since_ms=since_ms)
     if event.name == "blocked":
-        advice = f"If the run is stuck, stop it with {suggest_command('cancel', str(event.job))}, and set max_runtime."
-        return "is blocked by a long run", f"{run} is still running, so later slots are skipped.", advice
+        advice = f"If the run is stuck, stop it with {suggest_command('cancel', job)}, and set max_runtime."
+        return alert("is blocked by a long run", f"{run} is still running, so later slots are skipped.", advice)
     advice = f"Check the job and its instances with {suggest_command('status')}."
-    return "has not started", f"{run} is overdue.", advice
+    return alert("has not started", f"{run} is overdue.", advice)
 
 
-def _describe_lost_lease(event: Event, run: str) -> tuple[str, str, str]:
-    check = f"Check the run's outcome with {suggest_command('runs', str(event.job))}."
-    if event.reason == "cancelled":
-        return "hangs", f"{run} was cancelled, but its function is still running.", check
-    advice = f"If the run has attempts left, the function may be called again. {check}"
-    if event.reason == "timeout":
-        return "hangs", f"{run} has exceeded max_runtime, and its function is still running.", advice
-    return "lost its lease", f"{run} lost its lease, so the store may not record this attempt's outcome.", advice
+def _advise_on_hang(incident: Incident) -> str:
+    event, _, record, options = incident
+    is_last = record is not None and options is not None and record.attempt - record.handovers >= options.max_attempts
+    if event.reason == "cancelled" or is_last:
+        return "This run is not started again."
+    return (
+        "Another call will start: once this run's lease has expired, another instance or a restarted one calls the "
+        f"function again, even if this call is still running. To prevent that, use "
+        f"{suggest_command('cancel', str(event.job))} now. To prevent it in future, set max_attempts=1, or do the "
+        "work in ctx.call(), which is killed after max_runtime."
+    )
 
 
-def _advise_on_run(incident: Incident) -> str:
+def _advise_on_run(incident: Incident, first: str) -> tuple[str, str]:
+    """Return the advice, and the advice on a rerun."""
     if _is_extra_run(incident.record):
-        return "This was an extra run, outside the schedule. Start it again if you still need it."
+        return f"{first} This was an extra run, outside the schedule. Start it again if you still need it.", ""
     if incident.covers_missed:
-        return f"The job's next success makes up for this run. {_advise_rerun('If that is too late')}"
-    return _advise_rerun()
+        return f"{first} The job's next success makes up for this run.", _advise_rerun("If that is too late")
+    return first, _advise_rerun()
 
 
 def _advise_rerun(occasion: str = "To redo the missing work") -> str:
     return f"{occasion}, use {suggest_command('rerun --missing')}. It shows its plan before it calls anything."
 
 
-def _store_problem(event: Event) -> Problem:
+def _describe_store_error(event: Event) -> Alert:
+    """Return an alert without `since_ms`. All instances notice the same error, so any recent alert covers it."""
     scope = "" if event.job is None else f" for job {event.job!r}"
     since = format_utc(event.at)
+    afterwards = f"Afterwards, {suggest_command('status')} shows whether work is missing."
     if event.reason == "reset":
         advice = "Check the store's persistence settings. Restore your stored jobs from an export, or put them again."
-        return Problem("The job store has lost data", f"A loss of data{scope} was noticed at {since}.", advice)
+        return Alert(
+            "reset", "reset", "The job store has lost data", f"A loss of data{scope} was noticed at {since}.", advice
+        )
     if event.reason in TRANSIENT_STORE_ERRORS:
+        subject = "The job store is unavailable"
         summary = f"The store has been {event.reason}{scope} since {since}, which keeps runs from starting."
         action = "End the transaction that holds the lock" if event.reason == "locked" else "Check the store's server"
-        advice = f"{action}. Jobs resume automatically. {_advise_rerun('Afterwards')}"
-        return Problem("The job store is unavailable", summary, advice)
-    summary = f"The store has reported an error{scope} since {since}, which can keep runs from starting."
-    advice = f"This error lasts until you fix its cause. {_advise_rerun('Afterwards')}"
-    return Problem(f"The job store has {'an error' if event.job is None else 'a malformed job'}", summary, advice)
+        advice = f"{action}. Jobs resume automatically. {afterwards}"
+    else:
+        subject = f"The job store has {'an error' if event.job is None else 'a malformed job'}"
+        summary = f"The store has reported an error{scope} since {since}, which can keep runs from starting."
+        advice = f"This error lasts until you fix its cause. {afterwards}"
+    return Alert("store_error", subject, subject, summary, advice)

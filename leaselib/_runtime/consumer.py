@@ -16,9 +16,9 @@ Item = TypeVar("Item")
 class Consumer(ABC, Generic[Item]):
     """Consumes items one at a time, on a thread that starts on demand. A subclass keeps them under `_changed`."""
 
-    def __init__(self, name: str, settings: RuntimeSettings) -> None:
+    def __init__(self, name: str, settings: RuntimeSettings, changed: threading.Condition | None = None) -> None:
         self._name = name
-        self._changed = settings.condition_factory(settings.lock_factory())
+        self._changed = changed or settings.condition_factory(settings.lock_factory())
         self._thread: threading.Thread | None = None
         self._closed = False
 

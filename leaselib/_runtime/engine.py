@@ -8,6 +8,7 @@
 | command | one per `ctx.run()` | `_subprocesses.supervisor` | sends each renewed deadline to the command's guard |
 | shards | one, if the store is sharded | `shard_lookup` | finds the shard of each new job |
 | events | one, on demand | `event_delivery` | calls listeners and logs events |
+| alerts | one, on demand | `alert_delivery` | calls alert functions |
 | pings | one per host | `pings` | notifies monitoring services |
 | overdue | one, briefly | `engine` | scans for overdue jobs |
 
@@ -90,7 +91,7 @@ class Engine:
         self.phase = Phase.RUNNING
         self.handlers_ended = False
         self.shards: dict[str, SchedulerThread] = {}
-        self.events = EventDelivery(application.listeners, settings, store)
+        self.events = EventDelivery(application.listeners, store, settings)
         self._listeners = application.listeners
         self._store = store
         self._settings = settings
@@ -116,6 +117,7 @@ class Engine:
                 self._lookup.start()
             else:
                 self._start_shard(ONLY_SHARD)
+        self.resume_alerts()
 
     def _start_shard(self, name: str) -> SchedulerThread:
         coordinator = Coordinator(self._instance, self, randomness.SYSTEM, name)
@@ -165,6 +167,9 @@ class Engine:
         with self.lock:
             self._instance.on_stored_jobs_changed()
             self._wake_threads()
+
+    def resume_alerts(self) -> None:
+        self.events.alerts.resume()
 
     def _assign(self, name: str, job: CodeJob | None, shard_name: str) -> None:
         shard = self.shards.get(shard_name) or self._start_shard(shard_name)
@@ -268,7 +273,7 @@ class Engine:
             event = build_event(name, record, runner=self.runner, at=at, reason=reason, **details)
             self.events.put(event, failure)
             if may_alert:
-                self.events.put_incident(build_incident(event, failure, record, self._instance))
+                self.events.alerts.put(build_incident(event, failure, record, self._instance))
 
     def _ping(self, event: str, record: Record) -> None:
         """Queue a ping for an attempt of this instance, or for a cancelled run that it closed."""

@@ -10,18 +10,16 @@ from typing import Any, cast
 
 from leaselib._model.records import Record
 from leaselib._model.registry import handler_name_of
-from leaselib._runtime.alert_texts import Incident
-from leaselib._runtime.alerts import Alerts
+from leaselib._runtime.alert_delivery import AlertDelivery
 from leaselib._runtime.consumer import Consumer
 from leaselib._runtime.django_connections import close_django_connections, close_stale_django_connections
 from leaselib._runtime.event_log import EventLog, is_logged
 from leaselib._runtime.failures import Failure
 from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
-from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib._util.suggestions import UNKNOWN_STORE, invoked_as
+from leaselib._util.suggestions import invoked_as
 from leaselib.events import Event, EventName
 from leaselib.stores import Store
 
@@ -59,23 +57,20 @@ class EventDelivery(Consumer[Callable[[], None]]):
     """Delivers one instance's events in order. Events may be queued with any lock held.
 
     Attributes:
+        alerts: The delivery of the alerts, which is flushed with the events.
         dropped: The number of events dropped because the queue was full.
     """
 
-    def __init__(
-        self, listeners: Listeners, settings: RuntimeSettings = DEFAULT_SETTINGS, store: Store | None = None
-    ) -> None:
+    def __init__(self, listeners: Listeners, store: Store, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
         super().__init__("events", settings)
         self.dropped = 0
         self._listeners = listeners
         self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
-        self._incidents: deque[Incident] = deque(maxlen=QUEUE_SIZE)
         self._drops_reported = 0
         self._extra_wait_cancelled = False
         self._event_log = EventLog()
-        self._invocation = UNKNOWN_STORE if store is None else store._invocation
-        self._alerts = Alerts(listeners, clock.SYSTEM.boot_ms, store)
-        self._is_sending_alert = False
+        self._invocation = store._invocation
+        self.alerts = AlertDelivery(listeners, store, settings, self._changed)
 
     def is_wanted(self, name: str, reason: str | None = None, error: str | None = None) -> bool:
         """Return whether such an event has a listener or would be logged."""
@@ -84,12 +79,6 @@ class EventDelivery(Consumer[Callable[[], None]]):
     def put(self, event: Event, failure: Failure | None = None) -> None:
         """Queue an event without blocking."""
         self.call_soon(partial(self._deliver, event, failure))
-
-    def put_incident(self, incident: Incident) -> None:
-        """Queue an event for the alert functions without blocking. Events go first, because alerts may all time out."""
-        with self._changed:
-            self._incidents.append(incident)
-            self.wake()
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Queue a call for the event thread. A full queue drops its oldest."""
@@ -104,17 +93,23 @@ class EventDelivery(Consumer[Callable[[], None]]):
 
         The wait continues for `extra_ms` after the timeout, unless `cancel_extra_wait` is called.
         """
-        self.close()
-        self._consume_if_no_thread()
-        self.join(timeout_ms / 1000)
+        consumers = (self, self.alerts)
+        for consumer in consumers:
+            consumer.close()
+            consumer._consume_if_no_thread()
         if self.in_own_thread():
             return
+
+        def have_ended() -> bool:
+            return all(consumer._thread is None for consumer in consumers)
+
         with self._changed:
-            self._changed.wait_for(lambda: self._thread is None or self._extra_wait_cancelled, extra_ms / 1000)
-        if self._is_sending_alert:
+            self._changed.wait_for(have_ended, timeout_ms / 1000)
+            self._changed.wait_for(lambda: have_ended() or self._extra_wait_cancelled, extra_ms / 1000)
+        if self.alerts._thread is not None:
             _log.warning(
-                "An on_problem function is still running, so alerts are lost if this process exits. Give its network "
-                "calls a timeout, or raise stop_timeout."
+                "An on_problem function is still running, so its alert may be lost, or be sent twice. "
+                "Give its network calls a timeout, or raise stop_timeout."
             )
 
     def cancel_extra_wait(self) -> None:
@@ -123,19 +118,17 @@ class EventDelivery(Consumer[Callable[[], None]]):
             self._extra_wait_cancelled = True
             self._changed.notify_all()
 
+    def in_own_thread(self) -> bool:
+        """Return whether the caller is a listener or an alert function."""
+        return super().in_own_thread() or self.alerts.in_own_thread()
+
     def _run(self) -> None:
         with invoked_as(self._invocation):
             super()._run()
 
     def _take(self) -> Callable[[], None] | None:
-        if not self._changed.wait_for(lambda: self._queue or self._incidents or self._closed, self._alerts.wait_s()):
-            return lambda: self._send_alerts(self._alerts.remind())
-        if self._queue:
-            return self._queue.popleft()
-        if self._incidents:
-            incident = self._incidents.popleft()
-            return lambda: self._send_alerts(self._alerts.receive(incident))
-        return None
+        self._changed.wait_for(lambda: self._queue or self._closed)
+        return self._queue.popleft() if self._queue else None
 
     def _consume(self, item: Callable[[], None]) -> None:
         item()
@@ -144,14 +137,6 @@ class EventDelivery(Consumer[Callable[[], None]]):
             _log.warning("Listeners are too slow: %d events have been dropped so far.", self._drops_reported)
         if not self._queue:
             close_django_connections()  # Log handlers may have opened some too.
-
-    def _send_alerts(self, calls: list[Callable[[], None]]) -> None:
-        for call in calls:
-            self._is_sending_alert = True
-            with suppress(BaseException):  # It has been logged.
-                call()
-            self._is_sending_alert = False
-            close_stale_django_connections()
 
     def _deliver(self, event: Event, failure: Failure | None) -> None:
         for listener in self._listeners.by_event[event.name].copy():

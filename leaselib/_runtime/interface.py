@@ -53,6 +53,9 @@ class Runtime(Protocol):
     def poll_stored_jobs(self) -> None:
         """Look for due stored jobs now, because this process has changed one."""
 
+    def resume_alerts(self) -> None:
+        """Send what earlier instances have left unsent, because an alert function was added."""
+
     def run_now(self, name: str, forward: Callable[[], bool]) -> str:
         """Claim a manual run and return the outcome. If busy, `forward` may get another instance to start it."""
 

@@ -51,6 +51,9 @@ class SingleRunEngine(Engine):
             with self.lock:
                 self.route_stored_job(job.name)
 
+    def resume_alerts(self) -> None:
+        """Leave the unsent alerts to the instances that keep running."""
+
     def start_attempt(self, attempt: ActiveAttempt) -> None:
         self.attempt = attempt
 

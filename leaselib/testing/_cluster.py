@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import AnyRequest, PutEntry, RawResponse, Request, UpdateJobMetadata
 from leaselib._runtime.alert_texts import Incident
-from leaselib._runtime.alerts import ALERT_EVENTS, Alerts
+from leaselib._runtime.alerts import ALERT_EVENTS
 from leaselib._runtime.interface import Application
 from leaselib._util.clock import from_ms
 from leaselib.errors import Aborted, StoreError
@@ -88,7 +88,6 @@ class SimulatedCluster:
         self._instances: list[SimulatedInstance] = []
         self._call_stack: list[SimulatedInstance] = []
         self._undelivered: deque[tuple[SimulatedInstance, Incident]] = deque()
-        self._alerts = Alerts(application.listeners, lambda: clock.now_ms, self.store)
         self._pending_error: BaseException | None = None
 
     @property
@@ -102,7 +101,7 @@ class SimulatedCluster:
 
     def add_instance(self, *, catch_up: bool) -> None:
         """Start an instance. Without `catch_up`, it ignores slots up to the present."""
-        instance = SimulatedInstance(self, len(self._instances) + 1, self._application.max_workers)
+        instance = SimulatedInstance(self, len(self._instances) + 1, self._application)
         self._instances.append(instance)
         jobs = [job for job in self._application.create_jobs() if not self._job_names or job.name in self._job_names]
         for job in jobs:
@@ -110,6 +109,7 @@ class SimulatedCluster:
         for handler in self._application.handlers.values():
             instance.add_handler(handler)
         instance.start()
+        instance.resume_alerts()
         if catch_up:
             return
         original_options = {job.name: job.options for job in jobs}
@@ -161,8 +161,8 @@ class SimulatedCluster:
         while self.clock.now_ms <= end_ms and not until():
             if not (self._call_stack or self._undelivered or self.clock.has_due_action()):
                 awake = [instance.coordinator for instance in self.running_instances() if not instance.frozen_until_ms]
-                wait_s = self._alerts.wait_s()
-                until_ms = end_ms if wait_s is None else min(end_ms, self.clock.now_ms + round(wait_s * 1000))
+                alerts_ms = (instance.alerts_due_ms for instance in self.running_instances())
+                until_ms = min([end_ms, *(due_ms for due_ms in alerts_ms if due_ms is not None)])
                 skip_idle_time(self.clock, self.store, awake, until_ms)
             if not (self._deliver_events() or self.clock.step(end_ms)):
                 break
@@ -206,12 +206,8 @@ class SimulatedCluster:
             event = incident.event
             for listener in self._application.listeners.by_event[event.name].copy():
                 self.call(instance, partial(self._application.listeners.call, listener, event))
-            if event.name in ALERT_EVENTS:
-                for send in self._alerts.receive(incident):
-                    self.call(instance, send)
-        while self._alerts.wait_s() == 0 and self.running_instances():
-            for send in self._alerts.remind():
-                self.call(self.running_instances()[0], send)
+            if event.name in ALERT_EVENTS and self._application.listeners.alert_functions:
+                instance.receive_incident(incident)
         return had_events
 
     def _raise_pending_error(self) -> None:

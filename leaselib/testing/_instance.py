@@ -19,11 +19,12 @@ from leaselib._core import (
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
 from leaselib._runtime.alert_texts import Incident
-from leaselib._runtime.alerts import build_incident
+from leaselib._runtime.alerts import Alerts, build_incident
 from leaselib._runtime.event_delivery import build_event
 from leaselib._runtime.event_log import EventLog
 from leaselib._runtime.failures import capture_failure
 from leaselib._runtime.health import Health
+from leaselib._runtime.interface import Application
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.randomness import RandomSource
@@ -86,16 +87,21 @@ class SimulatedInstance(CoreDriver):
     coordinator_class = SkippingCoordinator
     coordinator: SkippingCoordinator
 
-    def __init__(self, environment: Environment, number: int, max_workers: int) -> None:
+    def __init__(self, environment: Environment, number: int, application: Application) -> None:
         self.runner = f"instance-{number}"
         self.rank = number
         info = {"version": __version__, "since": environment.clock.now_ms}
-        state = InstanceState(runner=self.runner, capacity=WorkerCapacity(max_workers), timing=TIMING, info=info)
+        capacity = WorkerCapacity(application.max_workers)
+        state = InstanceState(runner=self.runner, capacity=capacity, timing=TIMING, info=info)
         super().__init__(environment.clock, state, NoJitter())
         self._environment = environment
         self._store = environment.store
         self._clock = environment.clock
         self._event_log = EventLog()
+        self.alerts_due_ms: int | None = None
+        self._alerts = Alerts(
+            application.listeners, self._store, lambda: self._clock.now_ms, self._clock.now_ms, environment.record_error
+        )
 
     @property
     def is_running(self) -> bool:
@@ -114,6 +120,25 @@ class SimulatedInstance(CoreDriver):
         self.flush(self.coordinator.main)
         self.coordinator.abandon()
         self.emit("stopped")
+        self._alerts.close()
+        self._schedule_alerts()
+
+    def receive_incident(self, incident: Incident) -> None:
+        """Pass an event to the instance's alerts."""
+        self._alerts.receive(incident)
+        self._schedule_alerts()
+
+    def _schedule_alerts(self) -> None:
+        due_ms = self._alerts.due_ms()
+        if due_ms is not None and due_ms != self.alerts_due_ms:
+            self._clock.at(max(due_ms, self._clock.now_ms), self, self._send_alerts)
+        self.alerts_due_ms = due_ms
+
+    def _send_alerts(self) -> None:
+        while not self.dead and (due_ms := self._alerts.due_ms()) is not None and due_ms <= self._clock.now_ms:
+            if self._environment.call(self, self._alerts.step) is not None:
+                break
+        self._schedule_alerts()
 
     def _turn(self, channel: Channel) -> None:
         if self.coordinator.is_drained():
@@ -158,6 +183,10 @@ class SimulatedInstance(CoreDriver):
     def poll_stored_jobs(self) -> None:
         self.coordinator.instance.on_stored_jobs_changed()
         self.schedule_turns()
+
+    def resume_alerts(self) -> None:
+        self._alerts.resume()
+        self._schedule_alerts()
 
     def run_now(self, name: str, forward: Callable[[], bool]) -> str:  # noqa: ARG002
         """Claim a manual run, and return once its handler has ended."""

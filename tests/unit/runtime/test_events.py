@@ -19,6 +19,7 @@ from leaselib._util import threads
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib.events import EVENT_NAMES
+from leaselib.stores import MemoryStore
 
 
 def event(name="success", **fields):
@@ -90,7 +91,7 @@ def test_listeners_are_called_in_order_and_only_for_their_event(listeners):
     listeners.add("success", lambda e: received.append(("first", e.name)))
     listeners.add("failed", lambda e: received.append(("failed", e.name)))
     listeners.add("success", lambda e: received.append(("second", e.name)))
-    emit(EventDelivery(listeners), event())
+    emit(EventDelivery(listeners, MemoryStore()), event())
     assert received == [("first", "success"), ("second", "success")]
 
 
@@ -102,7 +103,7 @@ def test_listener_exception_is_logged_and_other_listeners_still_run(error, liste
     received = []
     listeners.add("success", failing)
     listeners.add("success", lambda e: received.append(e.name))
-    emit(EventDelivery(listeners), event())
+    emit(EventDelivery(listeners, MemoryStore()), event())
     assert received == ["success"]
     assert "raised" in records[0].getMessage()
     assert records[0].exc_info[1] is error
@@ -120,7 +121,7 @@ def test_failing_log_filter_does_not_stop_delivery(listeners):
     failing = FailingFilter()
     logger.addFilter(failing)
     try:
-        delivery = EventDelivery(listeners)
+        delivery = EventDelivery(listeners, MemoryStore())
         delivery.put(event("failed", attempt=1))
         emit(delivery, event("failed", attempt=2))
     finally:
@@ -144,7 +145,7 @@ def test_failing_log_filter_does_not_stop_delivery(listeners):
     ],
 )
 def test_each_event_has_its_logger_and_level(name, logger, level, listeners, records):
-    emit(EventDelivery(listeners), event(name))
+    emit(EventDelivery(listeners, MemoryStore()), event(name))
     assert [(r.name, r.levelno) for r in records] == [(logger, level)]
 
 
@@ -158,18 +159,18 @@ def test_each_event_has_its_logger_and_level(name, logger, level, listeners, rec
     ids=["released", "taken over", "handed over"],
 )
 def test_takeovers_and_hand_overs_are_logged_at_info(given, listeners, records):
-    emit(EventDelivery(listeners), given)
+    emit(EventDelivery(listeners, MemoryStore()), given)
     assert records[0].levelno == logging.INFO
 
 
 def test_new_schedule_is_not_logged_as_an_error(listeners, records):
-    emit(EventDelivery(listeners), event("rescheduled", error="Now hourly."))
+    emit(EventDelivery(listeners, MemoryStore()), event("rescheduled", error="Now hourly."))
     assert records[0].getMessage().endswith(" why=Now hourly.")
 
 
 def test_record_has_every_field_but_the_message_omits_the_token(listeners, records):
     given = event("skip", reason="missed", count=7, error="why")
-    emit(EventDelivery(listeners), given)
+    emit(EventDelivery(listeners, MemoryStore()), given)
     (record,) = records
     assert record.event == "skip"
     for field in dataclasses.fields(Event):
@@ -183,7 +184,7 @@ def test_record_has_every_field_but_the_message_omits_the_token(listeners, recor
 @pytest.mark.parametrize("reason", [*LOST_REASONS, "paused", "overlap"])
 @pytest.mark.parametrize(("count", "subject"), [(None, "This slot is"), (3, "These slots are")])
 def test_only_lost_slots_are_explained(listeners, records, reason, count, subject):
-    emit(EventDelivery(listeners), event("skip", job="my report", reason=reason, count=count))
+    emit(EventDelivery(listeners, MemoryStore()), event("skip", job="my report", reason=reason, count=count))
     (record,) = records
     advice = ("`leaselib rerun URL 'my report' --missing`", "`leaselib dismiss URL 'my report'`")
     for text in (f"{subject} lost, because", *advice):
@@ -191,18 +192,22 @@ def test_only_lost_slots_are_explained(listeners, records, reason, count, subjec
 
 
 def test_failure_is_logged_with_its_traceback(listeners, records):
-    emit(EventDelivery(listeners), event("failed", error="ValueError: boom"), capture_failure(ValueError("boom")))
+    emit(
+        EventDelivery(listeners, MemoryStore()),
+        event("failed", error="ValueError: boom"),
+        capture_failure(ValueError("boom")),
+    )
     assert logging.Formatter().format(records[0]).endswith("\nValueError: boom")
 
 
 def test_stored_text_cannot_forge_log_lines(listeners, records):
-    emit(EventDelivery(listeners), event("failed", error="a\nsuccess job=x\x1b[2J\u2028"))
+    emit(EventDelivery(listeners, MemoryStore()), event("failed", error="a\nsuccess job=x\x1b[2J\u2028"))
     assert records[0].getMessage().isprintable()
     assert "a\\nsuccess" in records[0].getMessage()
 
 
 def test_long_error_is_truncated_only_in_the_message(listeners, records):
-    emit(EventDelivery(listeners), event("failed", error="x" * 4096))
+    emit(EventDelivery(listeners, MemoryStore()), event("failed", error="x" * 4096))
     assert len(records[0].getMessage()) < 500
     assert len(records[0].error) == 4096
 
@@ -219,7 +224,7 @@ def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeyp
         received.append(event.attempt)
 
     listeners.add("success", slow)
-    delivery = EventDelivery(listeners)
+    delivery = EventDelivery(listeners, MemoryStore())
     delivery.put(event(attempt=0))
     assert called.wait(10)
     for n in range(1, 6):
@@ -239,7 +244,7 @@ def test_events_are_delivered_after_close(listeners):
     delivered = threading.Event()
     listeners.add("stopped", lambda e: received.append(e.name))
     listeners.add("success", lambda e: delivered.set())
-    delivery = EventDelivery(listeners)
+    delivery = EventDelivery(listeners, MemoryStore())
     emit(delivery, event("stopped"))
     assert received == ["stopped"]
     delivery.put(event())
@@ -253,13 +258,13 @@ def test_close_delivers_events_if_no_thread_could_be_started(listeners, monkeypa
     received = []
     listeners.add("success", lambda e: received.append(e.name))
     monkeypatch.setattr(threads, "spawn", refuse)
-    emit(EventDelivery(listeners), event())
+    emit(EventDelivery(listeners, MemoryStore()), event())
     assert received == ["success"]
 
 
 def test_close_from_a_listener_does_not_deadlock(listeners):
     closed = threading.Event()
-    delivery = EventDelivery(listeners)
+    delivery = EventDelivery(listeners, MemoryStore())
 
     def close(_):
         assert delivery.in_own_thread()
@@ -285,9 +290,9 @@ def test_close_from_a_listener_does_not_deadlock(listeners):
 )
 def test_event_is_wanted_only_if_it_is_logged_or_has_a_listener(name, reason, error, level, wanted, listeners, caplog):
     with caplog.at_level(level, "leaselib"):
-        assert EventDelivery(listeners).is_wanted(name, reason, error) is wanted
+        assert EventDelivery(listeners, MemoryStore()).is_wanted(name, reason, error) is wanted
         listeners.add(name, print)
-        assert EventDelivery(listeners).is_wanted(name, reason, error)
+        assert EventDelivery(listeners, MemoryStore()).is_wanted(name, reason, error)
 
 
 def test_event_is_immutable():

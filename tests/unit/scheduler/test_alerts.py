@@ -12,9 +12,11 @@ from leaselib import At, ConfigurationError, Event, Every, Scheduler, StoreError
 from leaselib._runtime import alerts
 from leaselib._runtime.alert_texts import Incident
 from leaselib._runtime.listeners import Listeners
+from leaselib._util.clock import to_ms
 from leaselib.integrations.flask import Jobs
 from leaselib.stores import MemoryStore
 from leaselib.testing import Simulation
+from leaselib.testing._clock import VirtualClock
 from tests.support.waiting import until
 
 START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
@@ -114,7 +116,7 @@ def test_deploy_is_reported_only_if_work_is_missing(scheduler, inbox, covers_mis
         simulation.start()
         simulation.advance(minutes=1)
     assert any(event.handed_over for event in simulation.events)
-    assert all("that was due or requested at" in text for text in inbox.texts)
+    assert all("for 2026-03-01 03:00:00 UTC did not finish" in text for text in inbox.texts)
     assert inbox.subjects == subjects
 
 
@@ -148,6 +150,9 @@ def test_function_that_raises_affects_no_other_and_its_arguments_are_not_logged(
     [
         "postgresql://shop:p@ss/hunter2@db/shop",
         "redis://:hunter2@cache",
+        "postgresql://shop:1234/hunter2@db/shop",
+        "https://shop:1234hunter2@api.example.com:8443/v1",
+        '{"a":"http://api:8000/v1","b":"amqp://shop:hunter2@broker"}',
         "Max retries exceeded with url: /rates?base=EUR&api_key=hunter2",
         "host=db password='my hunter2'",
         "first\r\nsecond\x1b[2J\udcff",
@@ -163,6 +168,29 @@ def test_alert_has_no_credentials_or_control_characters(scheduler, inbox, messag
     assert inbox.subjects == [r"sync failed (Odd\nError)"]
     assert "hunter2" not in inbox.texts[0]
     assert inbox.texts[0].replace("\n", "").isprintable()
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "http://billing:8000/v1/customers/ann@example.com",
+        "https://billing:8443?to=ann@example.com",
+        "http://[::1]:8000/ann@example.com",
+        '{"url":"redis://cache:6379","error":"declined","customer":"ann@example.com"}',
+    ],
+)
+def test_error_without_a_secret_is_left_whole(scheduler, inbox, message):
+    scheduler.add(partial(fail, message), Every(minutes=1), name="sync")
+    with simulate(scheduler) as simulation:
+        simulation.advance(minutes=1)
+    assert f"\nConnectionError: {message}\n" in inbox.texts[0]
+
+
+def test_suggested_command_has_the_real_job_name(inbox):
+    timeline = Timeline(inbox)
+    timeline.emit("lost", "timeout", "feed?key=eur")
+    timeline.wait(1)
+    assert " 'feed?key=eur'`" in inbox.texts[0]
 
 
 async def send_async(subject, text):
@@ -192,20 +220,20 @@ class Timeline:
     """Passes events to `Alerts`, on a clock of its own."""
 
     def __init__(self, inbox):
-        self.now_ms = 0
+        self.clock = VirtualClock(to_ms(START))
         listeners = Listeners()
         listeners.add_alert(inbox)
-        self.alerts = alerts.Alerts(listeners, lambda: self.now_ms)
+        self.alerts = alerts.Alerts(listeners, MemoryStore(clock=self.clock), self.clock.boot_ms, self.clock.now_ms)
 
     def emit(self, name, reason=None, job=None, attempt=None):
-        for call in self.alerts.receive(Incident(Event(name, job, START, attempt, None, "web-1", START, reason))):
-            call()
+        self.alerts.receive(Incident(Event(name, job, START, attempt, None, "web-1", START, reason)))
 
     def wait(self, seconds):
-        for _ in range(seconds):
-            self.now_ms += 1000
-            for call in self.alerts.remind() if self.alerts.wait_s() == 0 else ():
-                call()
+        end_ms = self.clock.now_ms + seconds * 1000
+        while (due_ms := self.alerts.due_ms()) is not None and due_ms <= end_ms:
+            self.clock.now_ms = max(self.clock.now_ms, due_ms)
+            self.alerts.step()
+        self.clock.now_ms = end_ms
 
 
 @pytest.mark.parametrize(
@@ -226,7 +254,9 @@ class Timeline:
     ],
 )
 def test_subject_of_each_event(inbox, name, reason, subjects):
-    Timeline(inbox).emit(name, reason, "sync")
+    timeline = Timeline(inbox)
+    timeline.emit(name, reason, "sync")
+    timeline.wait(10)
     assert inbox.subjects == subjects
 
 
@@ -269,6 +299,6 @@ def test_stop_waits_for_a_slow_alert_or_warns(scheduler, inbox, caplog, stop_tim
     scheduler.start()
     until(lambda: inbox.subjects, "the first function's alert")
     scheduler.stop(stop_timeout)
-    outcome = (bool(sent), "alerts are lost" in caplog.text)
+    outcome = (bool(sent), "its alert may be lost" in caplog.text)
     has_ended.set()
     assert outcome == (is_sent, not is_sent)

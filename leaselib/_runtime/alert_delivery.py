@@ -1,0 +1,81 @@
+"""Calls alert functions on a thread of their own, so that a slow mail server delays neither the log nor listeners."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+from leaselib._runtime.alert_texts import Incident
+from leaselib._runtime.alerts import Alerts
+from leaselib._runtime.consumer import Consumer
+from leaselib._runtime.django_connections import close_django_connections
+from leaselib._runtime.listeners import Listeners
+from leaselib._runtime.settings import RuntimeSettings
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+from leaselib._util.suggestions import invoked_as
+from leaselib.stores import Store
+
+QUEUE_SIZE = 10_000
+
+_log = get_logger("leaselib.scheduler")
+
+
+class AlertDelivery(Consumer[Callable[[], None]]):
+    """Drives one instance's `Alerts`. Its thread exists only while an alert or a store error is waiting."""
+
+    def __init__(
+        self, listeners: Listeners, store: Store, settings: RuntimeSettings, changed: threading.Condition
+    ) -> None:
+        super().__init__("alerts", settings, changed)
+        self._listeners = listeners
+        self._max_sleep_ms = settings.max_sleep_ms
+        self._invocation = store._invocation
+        self._alerts = Alerts(listeners, store, clock.SYSTEM.boot_ms, clock.SYSTEM.wall_ms())
+        self._queue: deque[Callable[[], None]] = deque(maxlen=QUEUE_SIZE)
+        self._dropped = 0
+
+    def put(self, incident: Incident) -> None:
+        """Queue an event for the alert functions without blocking. Any lock may be held."""
+        self._call_soon(partial(self._alerts.receive, incident))
+
+    def resume(self) -> None:
+        """Send the alerts that earlier instances have left unsent, if there is an alert function."""
+        if self._listeners.alert_functions:
+            self._call_soon(self._alerts.resume)
+
+    def _call_soon(self, callback: Callable[[], None]) -> None:
+        with self._changed:
+            self._dropped += len(self._queue) == QUEUE_SIZE
+            self._queue.append(callback)
+            self.wake()
+
+    def _run(self) -> None:
+        with invoked_as(self._invocation):
+            super()._run()
+
+    def _take(self) -> Callable[[], None] | None:
+        while not self._queue:
+            if self._closed:
+                self._alerts.close()
+            due_ms = self._alerts.due_ms()
+            if due_ms is None:
+                return None
+            wait_ms = due_ms - clock.SYSTEM.boot_ms()
+            if wait_ms <= 0:
+                return self._alerts.step
+            self._changed.wait(min(wait_ms, self._max_sleep_ms) / 1000)
+        return self._queue.popleft()
+
+    def _consume(self, item: Callable[[], None]) -> None:
+        try:
+            item()
+        except Exception:  # noqa: BLE001
+            _log.exception("An alert could not be prepared. This is a bug in leaselib.")
+        close_django_connections()
+        with self._changed:
+            dropped, self._dropped = self._dropped, 0
+        if dropped:
+            _log.warning("An on_problem function is too slow: %d problems were only logged.", dropped)

@@ -1,0 +1,168 @@
+"""What the instances of one store know about each other's alerts. It is kept in the metadata table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import NamedTuple
+
+from leaselib._model.metadata import Entry, EntryKind, skip_invalid
+from leaselib._model.requests import ListEntries, Ping, PutEntry
+from leaselib._util import randomness
+from leaselib._util.clock import to_ms
+from leaselib.errors import StoreError
+from leaselib.stores import Store
+
+QUIET_PERIOD_MS = 3_600_000
+MAX_SENDING_MS = 120_000
+"""How long other instances wait for one that is sending an alert. It may have died."""
+MAX_ENTRIES = 500
+MAX_JOBS = 50
+TIMEOUT_S = 2.0
+
+
+class Alert(NamedTuple):
+    """A problem to report. Instances of different releases share these fields, so their names must not change.
+
+    Attributes:
+        kind: The name of its event, or `hang` or `reset`.
+        topic: What the rate limit applies to, within the kind.
+        subject: The first argument of the alert function.
+        summary: What happened.
+        advice: What to do, apart from a rerun.
+        rerun_advice: What to add if a repair would make a call.
+        traceback: The traceback of a failure.
+        runner: The instance that noticed the problem.
+        since_ms: When the problem began, on the store's clock. An alert that was sent later has reported it too.
+        jobs: Up to `MAX_JOBS` jobs that have had the problem, the latest one last.
+    """
+
+    kind: str
+    topic: str
+    subject: str
+    summary: str
+    advice: str = ""
+    rerun_advice: str = ""
+    traceback: str = ""
+    runner: str = ""
+    since_ms: int = 0
+    jobs: tuple[str, ...] = ()
+
+    def merge(self, other: Alert) -> Alert:
+        """Return one alert for two of the same topic. It describes the later problem."""
+        earlier, later = (self, other) if self.since_ms <= other.since_ms else (other, self)
+        jobs = (*(job for job in earlier.jobs if job not in later.jobs), *later.jobs)
+        return later._replace(jobs=jobs[-MAX_JOBS:], rerun_advice=later.rerun_advice or earlier.rerun_advice)
+
+    def encode(self) -> str:
+        """Return the entry text."""
+        return json.dumps(self._asdict())
+
+    @classmethod
+    def decode(cls, text: str) -> Alert:
+        """Parse an entry text, or raise one of `DECODE_ERRORS`."""
+        fields = json.loads(text)
+        texts = {name: str(fields[name]) for name in cls._fields if name not in ("since_ms", "jobs")}
+        return cls(**texts, since_ms=int(fields["since_ms"]), jobs=tuple(map(str, fields["jobs"])))
+
+
+class Ledger:
+    """The sent and unsent alerts, by key. While the store is unavailable, it has only what this instance knows.
+
+    Attributes:
+        unsent: The unsent alerts of all instances, as of the last `refresh`.
+        is_shared: Whether the store has answered every request since then.
+    """
+
+    def __init__(self, store: Store, boot_ms: Callable[[], int], wall_ms: int) -> None:
+        self.unsent: dict[str, Alert] = {}
+        self.is_shared = False
+        self._store = store
+        self._boot_ms = boot_ms
+        self._offset_ms = wall_ms - boot_ms()
+        self._sent_ms: dict[str, int] = {}
+        self._token = randomness.SYSTEM.token()
+
+    def now_ms(self) -> int:
+        """Return the estimated time on the store's clock."""
+        return self._boot_ms() + self._offset_ms
+
+    def sent_ms(self) -> dict[str, int]:
+        """Return when each key was sent, if that was within the quiet period."""
+        now_ms = self.now_ms()
+        self._sent_ms = {key: at_ms for key, at_ms in self._sent_ms.items() if now_ms - at_ms < QUIET_PERIOD_MS}
+        return self._sent_ms
+
+    def refresh(self) -> None:
+        """Read what the other instances have written."""
+        self.is_shared = self._store.keeps_metadata
+        self.unsent = dict(skip_invalid(_decode_unsent, self._list(EntryKind.UNSENT_ALERTS)))
+        self._read_markers()
+
+    def reserve(self, key: str) -> bool:
+        """Announce that this instance will send an alert, and return whether no other is sending it or has sent it.
+
+        Each instance writes before it reads, so at least one of two rivals sees the other. Both may have to try again.
+        """
+        self._put(EntryKind.ALERTS, f"{key}/{self._token}", "sending")
+        rivals = [name for name in self._read_markers() if name.startswith(key) and not name.endswith(self._token)]
+        if rivals or key in self.sent_ms():
+            self.release(key)
+            return False
+        return True
+
+    def release(self, key: str) -> None:
+        """End a reservation."""
+        self._put(EntryKind.ALERTS, f"{key}/{self._token}", "")
+
+    def mark_sent(self, key: str) -> None:
+        """Begin the quiet period of a key."""
+        self._sent_ms[key] = self.now_ms()
+        self._put(EntryKind.ALERTS, key, "sent")
+
+    def save(self, key: str, alert: Alert) -> None:
+        """Store an unsent alert, so that it outlasts this process."""
+        if self.unsent.get(key) != alert:
+            self.unsent[key] = alert
+            self._put(EntryKind.UNSENT_ALERTS, key, alert.encode())
+
+    def delete(self, key: str) -> None:
+        """Delete an unsent alert."""
+        if self.unsent.pop(key, None) is not None:
+            self._put(EntryKind.UNSENT_ALERTS, key, "")
+
+    def _read_markers(self) -> list[str]:
+        """Note the store's time and the sent alerts, and return the names of the current reservations."""
+        markers = self._list(EntryKind.ALERTS)
+        if not self.is_shared:
+            return []
+        try:
+            now_ms = to_ms(self._store.send_request(Ping(), TIMEOUT_S).now)
+        except StoreError:
+            self.is_shared = False
+            return []
+        self._offset_ms = now_ms - self._boot_ms()
+        self._sent_ms |= {
+            one.name: max(one.at_ms, self._sent_ms.get(one.name, 0)) for one in markers if one.text == "sent"
+        }
+        # If the store's clock was set back, times in its future would silence alerts until it had caught up.
+        self._sent_ms = {key: at_ms for key, at_ms in self._sent_ms.items() if at_ms < now_ms + MAX_SENDING_MS}
+        return [one.name for one in markers if one.text == "sending" and abs(now_ms - one.at_ms) < MAX_SENDING_MS]
+
+    def _list(self, kind: str) -> list[Entry]:
+        try:
+            return self._store.send_request(ListEntries(kind), TIMEOUT_S) if self.is_shared else []
+        except StoreError:  # The scheduler thread reports an outage.
+            self.is_shared = False
+            return []
+
+    def _put(self, kind: str, name: str, text: str) -> None:
+        try:
+            if self.is_shared:
+                self._store.send_request(PutEntry(kind, name, text, MAX_ENTRIES), TIMEOUT_S)
+        except StoreError:
+            self.is_shared = False
+
+
+def _decode_unsent(entry: Entry) -> tuple[str, Alert]:
+    return entry.name, Alert.decode(entry.text)

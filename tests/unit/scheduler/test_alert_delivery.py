@@ -1,0 +1,278 @@
+"""How instances share alerts: each is sent once, and later if it was held back or its function raised."""
+
+import logging
+import threading
+from datetime import datetime, timedelta, timezone
+
+import pytest
+
+from leaselib import At, Every, Scheduler, StoreError
+from leaselib._model.metadata import EntryKind
+from leaselib._model.requests import ListEntries, PutEntry
+from leaselib._runtime import alerts
+from leaselib.testing import Simulation
+from tests.support.runtime import WAIT_S, started
+from tests.support.waiting import until
+
+START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
+
+
+class Site:
+    """An application with an API and a mail server, each of which can be down."""
+
+    def __init__(self):
+        self.scheduler = Scheduler("memory://")
+        self.scheduler.on_problem(self.mail)
+        self.scheduler.handler("invoice")(self.call_api)
+        self.api_error = ConnectionError
+        self.mail_is_down = False
+        self.tries, self.subjects, self.texts = 0, [], []
+
+    def call_api(self, ctx):
+        if self.api_error:
+            raise self.api_error(f"no answer for {ctx.job}")
+
+    def mail(self, subject, text):
+        self.tries += 1
+        if self.mail_is_down:
+            raise ConnectionRefusedError
+        self.subjects.append(subject)
+        self.texts.append(text)
+
+    def simulate(self, instances=3):
+        self.simulation = Simulation(self.scheduler, at=START, instances=instances, raise_errors=False)
+        return self.simulation
+
+    def invoice(self, customer):
+        self.scheduler.put_job(f"invoice:{customer}", "invoice", At(self.simulation.now + timedelta(seconds=1)))
+        self.simulation.advance(seconds=5)
+
+    def repair(self, customer):
+        error, self.api_error = self.api_error, None
+        self.scheduler.store.rerun(f"invoice:{customer}")
+        self.simulation.advance(seconds=5)
+        self.api_error = error
+
+    def recycle(self, how="stop"):
+        """Replace the oldest instance."""
+        self.scheduler.stop() if how == "stop" else self.simulation.kill(self.scheduler.runner)
+        self.simulation.start()
+
+
+@pytest.fixture
+def site(caplog):
+    caplog.set_level(logging.CRITICAL, "leaselib")
+    return Site()
+
+
+@pytest.mark.parametrize("how", ["stop", "kill"])
+def test_api_outage_sends_one_alert_for_each_job_or_handler(site, how):
+    for name in ("orders", "rates"):
+        site.scheduler.add(site.call_api, Every(minutes=5), name=name)
+    with site.simulate() as simulation:
+        for number, site.api_error in enumerate([ConnectionError, TimeoutError, ValueError] * 2):
+            site.invoice(number)
+            simulation.advance(minutes=5)
+            site.recycle(how)
+    assert len({event.runner for event in simulation.events if event.name == "failed"}) > 3
+    assert sorted(site.subjects) == [f"{name} failed (ConnectionError)" for name in ("invoice", "orders", "rates")]
+
+
+@pytest.mark.parametrize("how", [None, "stop", "kill"])
+@pytest.mark.parametrize("repaired", [(), ("ben",), ("cleo",), ("ben", "cleo")])
+def test_held_back_alert_is_sent_later_for_the_work_that_is_still_missing(site, how, repaired):
+    with site.simulate(instances=1) as simulation:
+        for customer in ("anna", "ben", "cleo"):
+            site.invoice(customer)
+        for customer in ("anna", *repaired):
+            site.repair(customer)
+        if how:
+            site.recycle(how)
+        simulation.advance(minutes=58)
+        assert len(site.subjects) == 1
+        simulation.advance(hours=5)
+        assert simulation.store.list_entries(EntryKind.UNSENT_ALERTS) == []
+    missing = ", ".join(f"'invoice:{name}'" for name in ("ben", "cleo") if name not in repaired)
+    assert [f"The problem remains for {missing}." in text for text in site.texts[1:]] == [True] * bool(missing)
+
+
+@pytest.mark.parametrize("how", [None, "stop", "kill"])
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_alert_outlasts_a_mail_outage_unless_its_problem_ends(site, how, is_repaired):
+    site.mail_is_down = True
+    with site.simulate() as simulation:
+        site.invoice("anna")
+        for _ in range(3 if how else 0):
+            site.recycle(how)
+        if is_repaired:
+            site.repair("anna")
+        simulation.advance(minutes=2)
+        site.mail_is_down = False
+        simulation.advance(minutes=2)
+        soon = site.subjects.copy()
+        simulation.advance(hours=3)
+    assert soon == site.subjects == ([] if is_repaired else ["invoice failed (ConnectionError)"])
+
+
+def test_broken_alert_function_is_tried_less_and_less_often(site):
+    site.mail_is_down = True
+    with site.simulate(instances=1) as simulation:
+        for customer in range(5):
+            site.invoice(customer)
+        assert site.tries == 1
+        simulation.advance(hours=5)
+    assert site.tries == 10  # After 1, 2, 4, 8, 16 and 32 minutes, and then hourly.
+
+
+def test_downtime_sends_one_alert_for_all_lost_slots(site):
+    site.api_error = None
+    for number in range(12):
+        site.scheduler.add(site.call_api, Every(hours=1), name=f"report-{number}")
+    with site.simulate(instances=1) as simulation:
+        simulation.advance(minutes=30)
+        site.scheduler.stop()
+        simulation.advance(hours=3)
+        for _ in range(3):
+            simulation.start()
+        simulation.advance(minutes=65)
+    assert site.subjects == ["Several jobs have lost slots"]
+    assert all(f" {command}`" in site.texts[0] for command in ("--lost", "--missing"))
+
+
+@pytest.mark.parametrize("takes_ctx", [True, False])
+def test_alert_asks_for_a_rerun_only_if_a_repair_would_make_a_call(site, takes_ctx):
+    site.scheduler.add((lambda ctx: None) if takes_ctx else (lambda: None), Every(hours=1), name="report")
+    with site.simulate(instances=1) as simulation:
+        simulation.advance(minutes=2)
+        site.scheduler.stop()
+        simulation.advance(hours=3)
+        simulation.start()  # It catches up the latest slot.
+        simulation.advance(minutes=1)
+    assert site.subjects == ["report has lost slots"]
+    assert ("--missing`" in site.texts[0]) is takes_ctx
+
+
+def test_interrupted_rerun_is_reported_with_the_slot_that_it_repeats(site):
+    @site.scheduler.every(days=1, max_attempts=1)
+    def report(ctx):
+        if ctx.reason == "manual":
+            simulation.kill()
+
+    with site.simulate(instances=2) as simulation:
+        simulation.advance(days=1)
+        (run,) = simulation.store.runs("report")
+        simulation.store.rerun("report", run.slot)
+        simulation.advance(minutes=2)
+    assert site.subjects == ["report did not finish"]
+    assert site.texts[0].startswith("The run of job 'report' for 2026-03-02 00:00:00 UTC did not finish.")
+
+
+@pytest.mark.parametrize(("max_attempts", "cancels", "calls"), [(1, False, 1), (2, False, 2), (2, True, 1)])
+def test_alert_about_a_hang_says_whether_another_call_starts_and_its_advice_works(site, max_attempts, cancels, calls):
+    attempts = []
+
+    @site.scheduler.every(days=1, max_runtime=10, max_attempts=max_attempts)
+    def newsletter(ctx):
+        attempts.append(ctx.attempt)
+        if ctx.attempt == 1:
+            simulation.advance(seconds=45)
+            if cancels:
+                simulation.store.cancel("newsletter")
+            simulation.advance(minutes=3)
+
+    with site.simulate(instances=2) as simulation:
+        simulation.advance(days=1)
+    assert (site.subjects[0], len(attempts)) == ("newsletter hangs", calls)
+    for phrase in ("Another call will start", "leaselib cancel URL newsletter`", "max_attempts=1"):
+        assert (phrase in site.texts[0]) is (max_attempts > 1)
+
+
+@pytest.mark.parametrize("refused", [ListEntries, PutEntry])
+def test_alert_is_sent_once_by_an_instance_that_cannot_consult_the_store(site, monkeypatch, refused):
+    with site.simulate(instances=1) as simulation:
+        send = simulation.store.send_request
+
+        def refuse(request, *timeout):
+            if isinstance(request, refused) and "alerts" in request.kind:
+                raise StoreError("The server is away.", transient=True)
+            return send(request, *timeout)
+
+        monkeypatch.setattr(simulation.store, "send_request", refuse)
+        site.invoice("anna")
+        site.invoice("ben")
+    assert site.subjects == ["invoice failed (ConnectionError)"]
+
+
+def test_malformed_entries_keep_no_alert_from_being_sent(site):
+    with site.simulate(instances=1) as simulation:
+        for kind in (EntryKind.ALERTS, EntryKind.UNSENT_ALERTS):
+            simulation.store.send_requests([PutEntry(kind, text, text) for text in ("{", "[]", '{"kind": 1}')])
+        site.invoice("anna")
+    assert site.subjects == ["invoice failed (ConnectionError)"]
+
+
+def test_jobs_without_problems_cost_one_look_at_the_start(site, monkeypatch):
+    site.api_error = None
+    site.scheduler.add(site.call_api, Every(minutes=5), name="orders")
+    steps, step = [], alerts.Alerts.step
+    monkeypatch.setattr(alerts.Alerts, "step", lambda self: steps.append(step(self)))
+    with site.simulate(instances=1) as simulation:
+        simulation.advance(hours=2)
+    assert len(steps) == 1
+
+
+def test_slow_alert_function_delays_neither_the_log_nor_listeners(caplog):
+    sending, release = threading.Event(), threading.Event()
+    with started() as app:
+        app.scheduler.on_problem(lambda subject, text: (sending.set(), release.wait(WAIT_S)))
+        try:
+            app.scheduler.add(lambda: 1 / 0, Every(0.05), name="sync")
+            assert sending.wait(WAIT_S)
+            caplog.clear()
+            until(lambda: sum(text.startswith("failed job=sync") for text in caplog.messages) >= 2, "the log")
+        finally:
+            release.set()
+
+
+def test_instances_that_fail_together_send_one_alert(store, monkeypatch):
+    monkeypatch.setattr(alerts, "RIVAL_DELAY_MS", (5, 50))
+    together, subjects, rivals = threading.Barrier(3, timeout=WAIT_S), [], set()
+    reserve = alerts.Ledger.reserve
+
+    def mail(subject, text):
+        subjects.append(subject)
+        until(lambda: len(rivals) == 3, "each instance to try to send")
+
+    def invoice():
+        together.wait()
+        raise ConnectionError
+
+    monkeypatch.setattr(alerts.Ledger, "reserve", lambda self, key: (reserve(self, key), rivals.add(self))[0])
+    schedulers = [Scheduler(store, max_workers=1) for _ in range(3)]
+    for number, scheduler in enumerate(schedulers):
+        scheduler.on_problem(mail)
+        scheduler.handler("invoice")(invoice)
+        scheduler.put_job(f"invoice:{number}", "invoice", At(store.now()))
+    with schedulers[0], schedulers[1], schedulers[2]:
+        until(lambda: any(one.text == "sent" for one in store.list_entries(EntryKind.ALERTS)), "the alert")
+    assert subjects == ["invoice failed (ConnectionError)"]
+
+
+def test_function_that_is_added_after_the_start_gets_the_alerts_of_an_earlier_instance(store):
+    tries = []
+
+    def mail(subject, text):
+        tries.append(subject)
+        if len(tries) == 1:
+            raise ConnectionRefusedError
+
+    with Scheduler(store) as first:
+        first.on_problem(mail)
+        first.handler("invoice")(lambda: 1 / 0)
+        first.put_job("invoice:anna", "invoice", At(store.now()))
+        until(lambda: tries, "the first try")
+    with Scheduler(store) as second:
+        second.on_problem(mail)
+        until(lambda: len(tries) == 2, "the second try")
+    assert tries == ["invoice failed (ZeroDivisionError)"] * 2
+    assert store.list_entries(EntryKind.UNSENT_ALERTS) == []
