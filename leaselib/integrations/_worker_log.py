@@ -3,11 +3,21 @@
 from __future__ import annotations
 
 import logging
+import logging.handlers
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from leaselib.cli._service import LOG_FORMAT
+
+_NEVER_PRINT = (
+    logging.NullHandler,
+    logging.handlers.BufferingHandler,
+    logging.handlers.HTTPHandler,
+    logging.handlers.SMTPHandler,
+    logging.handlers.SocketHandler,
+    logging.handlers.SysLogHandler,
+)
 
 
 @contextmanager
@@ -15,7 +25,7 @@ def worker_log(level: int) -> Iterator[None]:
     """Print leaselib's records of at least this level, unless the project configures the `leaselib` logger."""
     logging.basicConfig(level=level, format=LOG_FORMAT)  # This has no effect if the root logger has a handler.
     logger = logging.getLogger("leaselib")
-    if _is_configured(logger) or _root_accepts(level):
+    if _is_configured(logger):
         yield
         return
     handler = _Router(level)
@@ -34,16 +44,12 @@ def _is_configured(logger: logging.Logger) -> bool:
     return bool(logger.level or logger.handlers or not logger.propagate)
 
 
-def _root_accepts(level: int) -> bool:
-    """Return whether the project already logs such records, through whichever handlers and filters it has chosen."""
-    return logging.root.level <= level and any(handler.level <= level for handler in logging.root.handlers)
-
-
 class _Router(logging.NullHandler):
     """Prints each record once, in the format of the project's console handler if that has one and accepts the record.
 
-    The root logger's other handlers receive only what they would without this one. Propagation ignores the root's
-    level, so it would send every success to a handler that mails errors.
+    It prints nothing that the filter of a console handler drops. The root logger's other handlers receive only what
+    they would without this one. Propagation ignores the root's level, so it would send every success to a handler
+    that mails errors.
     """
 
     def __init__(self, level: int) -> None:
@@ -53,16 +59,37 @@ class _Router(logging.NullHandler):
         self._console.setFormatter(logging.Formatter(LOG_FORMAT))
 
     def handle(self, record: logging.LogRecord) -> bool:
-        project_level = logging.getLogger(record.name).level or logging.root.level
-        is_printed = False
+        is_wanted = record.levelno >= (logging.getLogger(record.name).level or logging.root.level)
+        needs_printing = record.levelno >= self._console.level
+        ours = record
         for handler in logging.root.handlers:
             if record.levelno < handler.level:
                 continue
-            if getattr(handler, "stream", None) in (sys.stdout, sys.stderr):
-                needs_our_format = handler.formatter is None and record.levelno >= self._console.level
-                is_printed |= not needs_our_format and bool(handler.handle(record))
-            elif record.levelno >= project_level:
+            if not _may_print(handler):
+                if is_wanted:
+                    handler.handle(record)
+            elif _takes_over(handler, is_wanted=is_wanted, needs_our_format=record.levelno >= self._console.level):
                 handler.handle(record)
-        if not is_printed and record.levelno >= self._console.level:
-            self._console.handle(record)
+                needs_printing = False
+            elif not (filtered := handler.filter(record)):
+                needs_printing = False
+            elif isinstance(filtered, logging.LogRecord):  # Since Python 3.12, a filter can return a redacted copy.
+                ours = filtered
+        if needs_printing:
+            self._console.handle(ours)
         return True
+
+
+def _may_print(handler: logging.Handler) -> bool:
+    """Return whether a handler may lead to the console, as a queue, Rich or loguru can."""
+    if isinstance(handler, logging.StreamHandler):
+        return handler.stream in (sys.stdout, sys.stderr)
+    # A handler that takes only errors, such as Django's AdminEmailHandler, notifies someone.
+    return handler.level < logging.ERROR and not isinstance(handler, _NEVER_PRINT)
+
+
+def _takes_over(handler: logging.Handler, *, is_wanted: bool, needs_our_format: bool) -> bool:
+    """Return whether to leave a record to a handler that may print. One of unknown kind could also mail it."""
+    if isinstance(handler, logging.StreamHandler):
+        return handler.formatter is not None or not needs_our_format
+    return is_wanted

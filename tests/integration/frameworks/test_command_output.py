@@ -3,6 +3,8 @@
 import logging
 import logging.handlers
 import re
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
@@ -103,8 +105,8 @@ def test_help_lists_every_subcommand(project, program):
 def log_in_worker(monkeypatch, caplog, capsys):
     """A function that logs a success and a failure under a root logger at WARNING, and returns what is printed."""
 
-    def log(handler):
-        with monkeypatch.context() as patch, caplog.at_level(logging.WARNING):
+    def log(handler, root_level=logging.WARNING):
+        with monkeypatch.context() as patch, caplog.at_level(root_level):
             patch.setattr(logging.root, "handlers", [handler])
             with worker_log(logging.INFO):
                 logging.getLogger("leaselib.scheduler").info("success")
@@ -127,6 +129,33 @@ def test_worker_prints_each_record_once(log_in_worker, formatter, level, lines):
     console.setFormatter(formatter)
     console.setLevel(level)
     assert log_in_worker(console) == lines
+
+
+def queue_to_console():
+    console = logging.StreamHandler()
+    console.setFormatter(logging.Formatter("theirs %(message)s"))
+    return logging.handlers.QueueHandler(SimpleNamespace(put_nowait=console.handle))
+
+
+@pytest.mark.parametrize(("root_level", "first"), [(logging.INFO, "theirs"), (logging.WARNING, "ours")])
+def test_worker_prints_each_record_once_behind_a_queue(log_in_worker, root_level, first):
+    assert log_in_worker(queue_to_console(), root_level) == [f"{first} success", "theirs failed"]
+
+
+@pytest.mark.parametrize("root_level", [logging.INFO, logging.WARNING])
+@pytest.mark.parametrize("formatter", [None, logging.Formatter()])
+@pytest.mark.parametrize("make_handler", [logging.StreamHandler, queue_to_console])
+def test_worker_prints_nothing_that_a_filter_drops(log_in_worker, make_handler, formatter, root_level):
+    handler = make_handler()
+    handler.setFormatter(formatter)
+    handler.addFilter(lambda record: record.msg != "success")
+    assert [line.split()[-1] for line in log_in_worker(handler, root_level)] == ["failed"]
+
+
+def test_worker_prints_although_the_project_logs_to_a_file(log_in_worker, tmp_path):
+    with closing(logging.FileHandler(tmp_path / "log")) as file:
+        assert log_in_worker(file, logging.INFO) == ["ours success", "ours failed"]
+    assert (tmp_path / "log").read_text().split() == ["success", "failed"]
 
 
 def test_handler_for_errors_receives_failures_but_no_successes(log_in_worker):
