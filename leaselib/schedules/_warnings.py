@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import calendar
 import re
 from collections.abc import Iterator
 
@@ -15,12 +16,14 @@ from leaselib.schedules._every import Every
 from leaselib.schedules._explain import explain_schedule
 
 _FRIDAY = 5
+_DATE_COLUMNS = 3
+_COMMON_YEAR = 2001
 
 
 def schedule_warnings(schedule: Schedule) -> list[str]:
     """Return a message for each likely mistake in a schedule. The schedule keeps its meaning."""
     if isinstance(schedule, Cron):
-        return [*schedule._warnings, *_expression_warnings(schedule)]
+        return [*schedule._warnings, *_expression_warnings(schedule), *_short_month_warnings(schedule)]
     return list(schedule._warnings) if isinstance(schedule, At | Every) else []
 
 
@@ -30,6 +33,22 @@ def _expression_warnings(schedule: Cron) -> list[str]:
     return [
         f"Cron expression {schedule.expression!r} is due {explain_schedule(schedule)}. {advice}"
         for advice in _advice(schedule.expression.split(), schedule._fields)
+    ]
+
+
+def _short_month_warnings(schedule: Cron) -> list[str]:
+    """Warn if some months have none of the days. February alone, as in `0 0 29 2 *`, asks for leap years."""
+    fields = schedule._fields
+    if fields.last_day or fields.either_day or not fields.days or len(fields.months) == 1:
+        return []
+    short = [month for month in fields.months if calendar.monthrange(_COMMON_YEAR, month)[1] < fields.days[0]]
+    if not short:
+        return []
+    names = ", ".join(calendar.month_name[month] for month in short)
+    last = "day='last'" if schedule._has_calendar_fields else "L"
+    return [
+        f"Cron schedule {schedule.expression!r} skips the months that have no day {fields.days[0]} ({names}). Use "
+        f"{last} for the last day of each month, or list the months that you mean."
     ]
 
 
@@ -52,10 +71,10 @@ def _advice(columns: list[str], fields: CronFields) -> Iterator[str]:
 
 
 def _count_forgotten_fields(columns: list[str]) -> int:
-    """Count the leading stars before a value, list or step. A range, such as `9-17`, is a deliberate window."""
+    """Count the leading stars. Before a range of times, such as `9-17`, they are deliberate."""
     for count, column in enumerate(columns):
         if column not in ("*", "?"):
-            return 0 if "-" in column else count
+            return 0 if "-" in column and count < len(columns) - _DATE_COLUMNS else count
     return 0
 
 

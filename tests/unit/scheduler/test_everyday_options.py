@@ -117,6 +117,9 @@ def test_apscheduler_option_is_refused_with_our_name(theirs: str, ours: str) -> 
         ("* 6,18 * * *", "'0 6,18 * * *' to run once"),
         ("* * 15 * *", "'0 0 15 * *' to run once"),
         ("* * * * sat", "'0 0 * * sat' to run once"),
+        ("* * * * mon-fri", "'0 0 * * mon-fri' to run once"),
+        ("* * 1-7 * *", "'0 0 1-7 * *' to run once"),
+        ("* * * * * 1-5", "'0 0 0 * * 1-5' to run once"),
         ("* * 6 * * *", "'0 0 6 * * *' to run once"),
         ("*/45 * * * *", "every(minutes=45)"),
     ],
@@ -142,7 +145,7 @@ def test_doubtful_cron_text_gets_one_warning(expression: str, advice: str, caplo
         "*/10 * * * * *",
         "0-59 6 * * *",
         "0-59 * * * sat",
-        "* * * * mon-fri",
+        "0-59 * * * mon-fri",
     ],
 )
 def test_ordinary_cron_text_gets_no_warning(expression: str, caplog: pytest.LogCaptureFixture) -> None:

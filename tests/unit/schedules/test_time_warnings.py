@@ -28,6 +28,9 @@ DOES_NOT_EXIST = "2040-03-25 02:30:00 does not exist in Europe/Paris"
         (Cron(hour=9, end=date(2040, 12, 31), tz=PARIS), LEFT_OUT),
         (Cron(hour=9, end="Mon 31 Dec 2040", tz="Pacific/Auckland"), LEFT_OUT),
         (At("2040-03-25 02:30", PARIS), DOES_NOT_EXIST),
+        (Cron(day=31, hour=9), "no day 31 (February, April, June, September, November). Use day='last'"),
+        (Cron("0 9 30,31 * *"), "no day 30 (February). Use L "),
+        (Cron("0 9 29 2,8 *"), "no day 29 (February)"),
         (At(SKIPPED), DOES_NOT_EXIST),
         (Every(hours=1, start=SKIPPED), DOES_NOT_EXIST),
         (Cron(hour=9, end=SKIPPED), DOES_NOT_EXIST),
@@ -58,6 +61,11 @@ def test_each_entry_point_warns_and_keeps_the_slots(
         Cron(hour=0, end="2040-12-31", tz=PARIS),
         Cron(hour=9, weekday="tue", end="2040-12-31", tz=PARIS),
         At(date(2023, 9, 3), "America/Santiago"),  # That day begins at 01:00.
+        Cron(day="last"),
+        Cron(day=28),
+        Cron(day=31, month="jan,mar"),
+        Cron("0 9 15,31 * *"),
+        Cron("0 0 29 2 *"),
         At(SKIPPED + timedelta(hours=1)),
     ],
 )
