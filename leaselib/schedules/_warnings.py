@@ -47,8 +47,10 @@ def _short_month_warnings(schedule: Cron) -> list[str]:
     names = ", ".join(calendar.month_name[month] for month in short)
     last = "day='last'" if schedule._has_calendar_fields else "L"
     return [
-        f"Cron schedule {schedule.expression!r} skips the months that have no day {fields.days[0]} ({names}). Use "
-        f"{last} for the last day of each month, or list the months that you mean."
+        (
+            f"Cron schedule {schedule.expression!r} skips the months that have no day {fields.days[0]} ({names}). Use "
+            f"{last} for the last day of each month, or list the months that you mean."
+        )
     ]
 
 
