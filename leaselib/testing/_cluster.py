@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
 from leaselib._model.metadata import EntryKind
-from leaselib._model.requests import AnyRequest, PutEntry, RawResponse, Request, UpdateJobMetadata
+from leaselib._model.requests import AnyRequest, FindJobs, PutEntry, RawResponse, Request, UpdateJobMetadata
 from leaselib._runtime.alert_texts import Incident
 from leaselib._runtime.alerts import ALERT_EVENTS
 from leaselib._runtime.interface import Application
@@ -27,6 +28,8 @@ from leaselib.testing._loop import EventLoop
 from leaselib.testing._triggers import Point
 
 T = TypeVar("T")
+
+SCAN_INTERVAL_MS = 60_000
 
 
 class SimulatedStore(MemoryStore):
@@ -89,6 +92,7 @@ class SimulatedCluster:
         self._call_stack: list[SimulatedInstance] = []
         self._undelivered: deque[tuple[SimulatedInstance, Incident]] = deque()
         self._pending_error: BaseException | None = None
+        self._is_scanning = False
 
     @property
     def calling_instance(self) -> SimulatedInstance | None:
@@ -158,6 +162,9 @@ class SimulatedCluster:
     def advance(self, duration_ms: int, until: Callable[[], bool] = lambda: False) -> None:
         end_ms = self.clock.now_ms + duration_ms
         self._schedule_turns()
+        if self._application.listeners.alert_functions and not self._is_scanning:
+            self._is_scanning = True
+            self.clock.at(self.clock.now_ms + SCAN_INTERVAL_MS, None, self._scan_for_alerts)
         while self.clock.now_ms <= end_ms and not until():
             if not (self._call_stack or self._undelivered or self.clock.has_due_action()):
                 awake = [instance.coordinator for instance in self.running_instances() if not instance.frozen_until_ms]
@@ -197,6 +204,17 @@ class SimulatedCluster:
         for instance in self._instances:
             if not instance.dead:
                 instance.schedule_turns()
+
+    def _scan_for_alerts(self) -> None:
+        """Let an instance look for overdue and blocked jobs, unless there can be none."""
+        self.clock.at(self.clock.now_ms + SCAN_INTERVAL_MS, None, self._scan_for_alerts)
+        instances = self.running_instances()
+        scanner = next((instance for instance in instances if not instance.frozen_until_ms), None)
+        if scanner is not None:
+            with suppress(StoreError):  # The test has made the store fail.
+                first = self.store.send_request(FindJobs("overdue", limit=1)).jobs
+                if (first and first[0].time_ms <= self.clock.now_ms) or any(one.attempts() for one in instances):
+                    scanner.scan_for_alerts()
 
     def _deliver_events(self) -> bool:
         """Call the listeners of queued events, and return whether there were any events."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol
 
 from leaselib._config.stored import StoredHandler
@@ -18,6 +19,7 @@ from leaselib._core import (
 )
 from leaselib._model.enums import AbortReason, EventReason
 from leaselib._model.records import Record
+from leaselib._monitoring.overdue import find_blocked, find_overdue
 from leaselib._runtime.alert_texts import Incident
 from leaselib._runtime.alerts import Alerts, build_incident
 from leaselib._runtime.event_delivery import build_event
@@ -127,6 +129,16 @@ class SimulatedInstance(CoreDriver):
         """Pass an event to the instance's alerts."""
         self._alerts.receive(incident)
         self._schedule_alerts()
+
+    def scan_for_alerts(self) -> None:
+        """Send the alerts about overdue and blocked jobs, without their events and without applying `retention`."""
+        at = from_ms(self._clock.now_ms)
+        for name, find in (("blocked", find_blocked), ("overdue", partial(find_overdue, cleans_up=False))):
+            for job, slot_ms, explanation, handler in find(self._store, lambda: True):
+                event = build_event(
+                    name, None, job=job, slot_ms=slot_ms, runner=self.runner, at=at, error=explanation, handler=handler
+                )
+                self.receive_incident(build_incident(event, None, None, self.coordinator.instance))
 
     def _schedule_alerts(self) -> None:
         due_ms = self._alerts.due_ms()

@@ -22,7 +22,12 @@ class Simulation(Triggers):
     """Runs a scheduler's jobs in the calling thread, on a clock that the test advances.
 
     Inside the `with` block the scheduler counts as started and uses a `MemoryStore` in place of its own store. Its
-    methods work as usual, except that `run_now()` returns only after the handler has ended.
+    methods work as usual, except that `run_now()` returns only after the handler has ended. The functions of
+    `on_problem` get the same alerts as in production.
+
+    A simulation emits no `overdue` or `blocked` events, and applies no `retention`. It ignores `connection=`, so a
+    rollback does not undo `put_job`, and `ctx.finish()` counts as committed. Its clock stands still during `ctx.run()`
+    and `ctx.call()`, and tenacity's `stop_after_delay` reads the real clock.
 
     Example:
         with Simulation(scheduler, "report") as simulation:

@@ -187,6 +187,20 @@ def test_alert_about_a_hang_says_whether_another_call_starts_and_its_advice_work
         assert (phrase in site.texts[0]) is (max_attempts > 1)
 
 
+def test_simulation_reports_blocked_and_overdue_jobs(site):
+    calls = []
+
+    @site.scheduler.every(minutes=5)
+    def sync(ctx):
+        calls.append(ctx.slot)
+        ctx.sleep(1800 if len(calls) == 1 else 0)
+
+    with site.simulate() as simulation:
+        simulation.store.put_job("thanks:anna", "thanks", At(START + timedelta(hours=1)))
+        simulation.advance(hours=3)
+    assert site.subjects == ["sync is blocked by a long run", "thanks has not started"]
+
+
 @pytest.mark.parametrize("refused", [ListEntries, PutEntry])
 def test_alert_is_sent_once_by_an_instance_that_cannot_consult_the_store(site, monkeypatch, refused):
     with site.simulate(instances=1) as simulation:
