@@ -220,8 +220,11 @@ def test_alert_that_could_not_be_sent_does_not_hold_back_the_next(app, shop):
 
 def test_failed_rerun_is_mailed_with_its_own_traceback(app, shop):
     shop.faults["report"] = [fail, lambda: 1 / 0]
-    app.start("nightly-report").advance(minutes=2)
-    app.repair("nightly-report", exit_codes=(1, 0))
+    simulation = app.start("nightly-report")
+    simulation.advance(minutes=2)
+    app.repair("nightly-report", exit_codes=(1,))
+    simulation.advance(hours=1)
+    app.repair("nightly-report")
     assert re.search(r"(?s)for 2026-03-01 03:00:00 UTC.*Traceback.*ZeroDivisionError", shop.last_alert)
     assert shop.done["report"] == ["2026-02-28"]
 
@@ -299,6 +302,7 @@ def test_each_reminder_is_sent_once(app, shop, failures, minutes, errors):
     simulation.advance(minutes=minutes[-1] + 1)
     slots = sorted(run.slot for run in simulation.store.runs("remind:1"))
     assert [(slot - BEFORE_REPORT) / timedelta(minutes=1) for slot in slots] == minutes
+    simulation.advance(hours=1)  # Until then, the alert about the last try is held back.
     app.repair("remind")
     assert sorted(shop.done["reminder"]) == [1, 2]
     assert len(simulation.store.runs("remind:1")) == failures + 1

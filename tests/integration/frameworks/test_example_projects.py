@@ -207,7 +207,6 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
     assert example.started_pids() == {old_worker.pid, new_worker.pid}
     assert sorted(subject for subject, _ in mailbox.alerts) == [
         "nightly-report failed (SMTPDataError)",
-        "remind failed (RuntimeError)",
         "remind failed (SMTPDataError)",
     ]
     assert_successes_are_logged_once_with_times(example)
