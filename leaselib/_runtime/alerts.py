@@ -273,15 +273,11 @@ class Alerts:
         except StoreError:
             return alert.jobs, True
         affected = tuple(view.name for view in views if view.error or _remains(alert.kind, view, hung))
-        return affected, any(_needs_rerun(view) or view.error for view in views)
+        return affected, any(view.needs_rerun or view.error for view in views)
 
 
 def _key(function_name: str, alert: Alert) -> str:
     return f"{function_name} {alert.kind} {short_digest(alert.topic)}"
-
-
-def _needs_rerun(job: JobView) -> bool:
-    return bool(job.failed_slots or job.lost)
 
 
 def _remains(kind: str, job: JobView, hung: set[str]) -> bool:
@@ -291,5 +287,5 @@ def _remains(kind: str, job: JobView, hung: set[str]) -> bool:
     if kind == "blocked":
         return job.blocked_since is not None
     if kind == "skip":
-        return _needs_rerun(job)
-    return _needs_rerun(job) or job.failed or job.name in hung
+        return job.needs_rerun
+    return job.needs_rerun or job.failed or job.name in hung

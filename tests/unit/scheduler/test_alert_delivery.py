@@ -139,7 +139,7 @@ def test_downtime_sends_one_alert_for_all_lost_slots(site):
     assert all(f" {command}`" in site.texts[0] for command in ("--lost", "--missing"))
 
 
-@pytest.mark.parametrize("takes_ctx", [True])
+@pytest.mark.parametrize("takes_ctx", [True, False])
 def test_alert_asks_for_a_rerun_only_if_a_repair_would_make_a_call(site, takes_ctx):
     site.scheduler.add((lambda ctx: None) if takes_ctx else (lambda: None), Every(hours=1), name="report")
     with site.simulate(instances=1) as simulation:
