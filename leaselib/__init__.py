@@ -47,10 +47,11 @@ else:
         },
     )
 
-# Names from earlier releases.
+# Names from earlier releases. They stay in `__all__`, because programs may use `import *`.
 Act = AuditEntry
 ClaimAnswer = ClaimResponse
 Setting = Override
+_OUTDATED = {"Act", "ClaimAnswer", "Setting"}
 
 __all__ = [
     "Aborted",
@@ -93,3 +94,8 @@ __all__ = [
     "open_store",
     "overview",
 ]
+
+
+def __dir__() -> list[str]:
+    """List the current public names, including those that are imported on first use."""
+    return sorted({*__all__, *(name for name in globals() if name.startswith("__"))} - _OUTDATED)

@@ -115,6 +115,12 @@ def test_every_exported_name_exists(package):
         package.Misspelled  # noqa: B018
 
 
+def test_dir_lists_the_current_names_and_outdated_ones_still_import(tmp_path):
+    listed = run_program("import leaselib; print(*(name for name in dir(leaselib) if name[0] != '_'))", tmp_path)
+    assert set(listed) == set(leaselib.__all__) - {"Act", "ClaimAnswer", "Setting"}
+    assert run_program("from leaselib import *; print(Act is AuditEntry)", tmp_path) == ["True"]
+
+
 def test_submodules_are_attributes_without_their_own_import(tmp_path):
     program = "import leaselib; print(leaselib.context.__name__, leaselib.stores.sqlite.__name__)"
     assert run_program(program, tmp_path) == ["leaselib.context", "leaselib.stores.sqlite"]
