@@ -156,6 +156,7 @@ def _describe_schedule(schedule: Schedule) -> str:
 
 def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate job options, and return them in a canonical JSON form."""
+    given = without_unset(given)
     for name in given:
         if name == "args":
             raise ConfigurationError("A stored job takes only keyword arguments. Use kwargs={...} instead of args.")
@@ -169,7 +170,7 @@ def _storable_options(given: Mapping[str, Any]) -> dict[str, Any]:
             raise unknown_option(name, ("kwargs", "retention", "paused", "replace", "connection", *STORABLE_OPTIONS))
     options = job_options(given)
     stored = {}
-    for name in sorted(without_unset(given)):
+    for name in sorted(given):
         key = field_name(name)
         value = getattr(options, key)
         if key.endswith("_ms") and value is not None:

@@ -32,7 +32,7 @@ def test_one_off_with_none_follows_its_handler(name, handler_limit, runs):
     scheduler = Scheduler("memory://")
     scheduler.handler("remind", covers_missed=None, **{name: handler_limit})(lambda: None)
     with Simulation(scheduler) as simulation:
-        scheduler.put_job("late", "remind", At(simulation.now - timedelta(hours=1)), **{name: None})
+        scheduler.put_job("late", "remind", At(simulation.now - timedelta(hours=1)), covers_missed=None, **{name: None})
         assert scheduler.get_job("late").options == {}  # The previous release could not read a stored None.
         simulation.advance(minutes=1)
         assert len(simulation.store.runs("late")) == runs
