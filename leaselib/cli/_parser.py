@@ -55,34 +55,43 @@ class Command(Protocol):
         """Execute the command. Raise ConfigurationError for a usage error and StoreError for a failure."""
 
 
-COMMANDS: dict[str, Command] = {
-    "demo": demo,
-    "worker": worker,
-    "cron": cron,
-    "status": status,
-    "handlers": handlers,
-    "upcoming": upcoming,
-    "failures": failures,
-    "instances": instances,
-    "runs": runs,
-    "watch": watch,
-    "dashboard": dashboard,
-    "pause": pause,
-    "resume": resume,
-    "run": run,
-    "rerun": rerun,
-    "dismiss": dismiss,
-    "cancel": cancel,
-    "reschedule": reschedule,
-    "audit": audit,
-    "check": check,
-    "reindex": reindex,
-    "purge": purge,
-    "delete": delete,
-    "export": export,
-    "import": import_,
-    "schema": schema,
+GROUPS: dict[str, dict[str, Command]] = {
+    "Run jobs": {
+        "demo": demo,
+        "worker": worker,
+        "cron": cron,
+    },
+    "Monitor jobs": {
+        "status": status,
+        "handlers": handlers,
+        "upcoming": upcoming,
+        "failures": failures,
+        "instances": instances,
+        "runs": runs,
+        "watch": watch,
+        "dashboard": dashboard,
+        "audit": audit,
+    },
+    "Manage jobs": {
+        "pause": pause,
+        "resume": resume,
+        "run": run,
+        "rerun": rerun,
+        "dismiss": dismiss,
+        "cancel": cancel,
+        "reschedule": reschedule,
+        "delete": delete,
+    },
+    "Maintain the store": {
+        "check": check,
+        "reindex": reindex,
+        "purge": purge,
+        "export": export,
+        "import": import_,
+        "schema": schema,
+    },
 }
+COMMANDS = {name: command for group in GROUPS.values() for name, command in group.items()}
 ALIASES = {"audit": ["log"], "reindex": ["repair"]}
 POSITIONALS = ("url", "job", "slot")
 """The positional arguments that commands use, in command-line order."""
@@ -97,11 +106,25 @@ Exit codes: 0 success, 1 failure, 2 usage error, 130 interrupted by Ctrl-C.
 
 
 class _HelpFormatter(argparse.HelpFormatter):
-    """A formatter that keeps paragraphs apart and each command on the same line as its summary."""
+    """A formatter that keeps paragraphs apart, and lists the commands in groups and without their aliases."""
 
     def __init__(self, prog: str, **options: Any) -> None:
         super().__init__(prog, **options)
         self._action_max_length = 16  # argparse ignores the indentation of subcommands when it sizes this column.
+
+    def _format_action(self, action: argparse.Action) -> str:
+        if not isinstance(action, argparse._SubParsersAction):
+            return super()._format_action(action)
+        groups = []
+        width = max(self._width, 40)
+        for title, names in GROUPS.items():
+            lines = [f"  {title}:"]
+            for name in names:
+                start = f"    {name:<12}"
+                summary = action.choices[name].description
+                lines += textwrap.wrap(summary, width, initial_indent=start, subsequent_indent=" " * len(start))
+            groups.append("\n".join(lines) + "\n")
+        return "\n".join(groups)
 
     def _fill_text(self, text: str, width: int, indent: str) -> str:
         paragraphs = text.strip().split("\n\n")

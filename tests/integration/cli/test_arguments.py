@@ -1,5 +1,6 @@
 """Help, argument parsing, usage errors and opening the store."""
 
+import re
 import sqlite3
 from contextlib import closing
 
@@ -17,6 +18,14 @@ def test_no_command_prints_help_to_stderr(cli):
     assert (result.code, result.out) == (2, "")
     for name in COMMANDS:
         assert f"\n    {name} " in result.err
+
+
+def test_help_lists_each_command_once_under_a_heading(cli):
+    groups = dict(re.findall(r"(?m)^  (\w[\w ]+):\n((?:    .*\n)+)", cli("--help").out))
+    names = {title: re.findall(r"(?m)^    (\w+)", text) for title, text in groups.items()}
+    assert sorted(name for group in names.values() for name in group) == sorted(COMMANDS)
+    assert "rerun" in names["Manage jobs"]
+    assert "(repair)" not in groups["Maintain the store"]
 
 
 def test_unknown_command_lists_valid_commands(cli):
