@@ -60,7 +60,7 @@ def place_alone(func: Callable[..., Any]) -> Placement:
     )
     if named:
         placement = Placement(keywords=named)
-    elif any(_is_required(parameter) and parameter.kind in _POSITIONAL_KINDS for parameter in parameters):
+    elif _needs_positional_argument(signature):
         placement = _as_first_argument(parameters[0])
     else:
         placement = Placement()
@@ -110,9 +110,9 @@ def asks_for_context(func: Callable[..., Any]) -> bool:
 
 
 def has_required_parameters(func: Callable[..., Any]) -> bool:
-    """Return whether a function needs arguments. If its job has none, the context is passed instead."""
+    """Return whether a function needs a positional argument. If its job has none, the context is passed instead."""
     signature = _deciding_signature(func)
-    return signature is not None and any(map(_is_required, signature.parameters.values()))
+    return signature is not None and _needs_positional_argument(signature)
 
 
 def _as_first_argument(first: Parameter) -> Placement:
@@ -134,8 +134,10 @@ def _is_context(parameter: Parameter) -> bool:
     return parameter.name in _CONTEXT_NAMES or "RunContext" in str(parameter.annotation)
 
 
-def _is_required(parameter: Parameter) -> bool:
-    return parameter.default is Parameter.empty and parameter.kind not in _VARIADIC_KINDS
+def _needs_positional_argument(signature: Signature) -> bool:
+    return any(
+        one.default is Parameter.empty and one.kind in _POSITIONAL_KINDS for one in signature.parameters.values()
+    )
 
 
 def _partial_keywords(func: Callable[..., Any]) -> Collection[str]:
