@@ -58,19 +58,6 @@ class _Queue:
     def claims(self) -> list[Claim]:
         return [claim for _, _, _, _, ticket, claim in self.heap if claim.ticket == ticket]
 
-    def rank(self) -> _Rank:
-        """Return the better of the ranks for a regular turn and for a short job's extra turn."""
-        rank = self.regular_rank()
-        if not self.has_short_turn():
-            return rank
-        return min(rank, (Urgency.IN_TURN, 0, self.source.last_any_turn, rank[-1]))
-
-    def regular_rank(self) -> _Rank:
-        claim = self.first()
-        source = self.source
-        running = -1 if source.is_owed_turn and source.running < source.limit - 1 else source.running
-        return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
-
     def has_short_turn(self) -> bool:
         return bool(self.short) and self.source.running > 0 and self.source.running_short == 0
 
@@ -154,7 +141,8 @@ class Dispatcher:
             return False
         self.discard(lane, claim)
         claim.is_short = claim.expects_short_run()
-        claim.reservation = Reservation(self._capacity, source, is_short=claim.is_short, is_extra_turn=False)
+        claim.is_extra_turn = False
+        claim.reservation = Reservation(self._capacity, source, is_short=claim.is_short)
         lane.granted.append(claim)
         return True
 
@@ -188,17 +176,16 @@ class Dispatcher:
         is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
         claim = next(iter(queue.short)) if is_extra_turn else queue.first()
         self.discard(lane, claim)
-        claim.reservation = Reservation(
-            self._capacity, queue.source, is_short=claim.is_short, is_extra_turn=is_extra_turn
-        )
+        claim.is_extra_turn = is_extra_turn
+        claim.reservation = Reservation(self._capacity, queue.source, is_short=claim.is_short)
         return claim
 
     def _has_regular_turn(self, queue: _Queue, now_ms: int) -> bool:
         """Return whether a source would get the next worker even without its short jobs."""
-        rank = queue.regular_rank()
+        rank = self._regular_rank(queue)
         others = (other for lane in self.lanes if lane.is_responsive(now_ms) for other in lane.queues.values())
         rivals = (other for other in others if other.source is not queue.source and self._has_worker_for(other.source))
-        return rank[0] < Urgency.IN_TURN or all(rank <= rival.regular_rank() for rival in rivals)
+        return rank[0] < Urgency.IN_TURN or all(rank <= self._regular_rank(rival) for rival in rivals)
 
     def _next_queue(self, lane: Lane, now_ms: int) -> _Queue | None:
         free = self._capacity.free
@@ -211,28 +198,41 @@ class Dispatcher:
         for other in self.lanes:
             if other is not lane and other.queues and other.is_responsive(now_ms):
                 rival = self._best_queue(other)
-                rivals += rival is not None and rival.rank() < queue.rank()
+                rivals += rival is not None and self._rank(rival) < self._rank(queue)
         available = min(free, queue.source.limit - queue.source.running)
         return queue if rivals < available else None
 
     def _best_queue(self, lane: Lane) -> _Queue | None:
         eligible = [queue for queue in lane.queues.values() if queue.source.running < queue.source.limit]
-        return eligible[0] if len(eligible) == 1 else min(eligible, key=_Queue.rank, default=None)
+        return eligible[0] if len(eligible) == 1 else min(eligible, key=self._rank, default=None)
+
+    def _rank(self, queue: _Queue) -> _Rank:
+        """Return the better of the ranks for a regular turn and for a short job's extra turn."""
+        rank = self._regular_rank(queue)
+        if not queue.has_short_turn():
+            return rank
+        return min(rank, (Urgency.IN_TURN, 0, queue.source.last_any_turn, rank[-1]))
+
+    def _regular_rank(self, queue: _Queue) -> _Rank:
+        claim = queue.first()
+        source = queue.source
+        is_owed_turn = source is self._code and self._code_passed_over >= self._capacity.size
+        running = -1 if is_owed_turn and source.running < source.limit - 1 else source.running
+        return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
 
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.running < source.limit
 
-    def count_turn(self, reservation: Reservation) -> None:
+    def count_turn(self, claim: Claim) -> None:
         """Count the turn of a claim that is being sent. One that expires or is deferred instead uses no turn."""
-        source = reservation.source
+        source = self._sources[claim.run_job.source]
         source.last_any_turn = next(self._serials)
-        if not reservation.is_extra_turn:
+        if not claim.is_extra_turn:
             source.last_turn = source.last_any_turn
         elif source is self._code:
             return  # A short job's turn must not use up the one that the other jobs in code are owed.
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         self._code_passed_over = self._code_passed_over + 1 if is_code_waiting else 0
-        self._code.is_owed_turn = self._code_passed_over >= self._capacity.size
 
     # Inspection
 

@@ -82,8 +82,7 @@ class ClaimSender:
         while count < limit and (claim := self._dispatcher.take(shard.lane, now_ms)) is not None:
             try:
                 if not claim.withdrawn and claim.admit(store_ms, now_ms):
-                    if claim.reservation is not None:
-                        self._dispatcher.count_turn(claim.reservation)
+                    self._dispatcher.count_turn(claim)
                     token = claim.token = claim.token or shard.random.token()
                     batch.add(SentClaim(self, claim, claim.build_request(token, shard.instance.runner, store_ms)))
                     count += 1

@@ -31,7 +31,6 @@ class Source:
         running_short: How many of them it has for runs that were expected to be short.
         last_turn: The serial number of its latest regular turn.
         last_any_turn: The serial number of its latest turn, including the extra ones for short jobs.
-        is_owed_turn: Whether it goes first, unless that would give it every worker.
         shortage_ms: When one of its claims was last seen waiting for a worker.
     """
 
@@ -40,21 +39,19 @@ class Source:
     running_short: int = 0
     last_turn: int = 0
     last_any_turn: int = 0
-    is_owed_turn: bool = False
     shortage_ms: int | None = None
 
 
 class Reservation:
     """The right to one worker. It passes from a claim to the attempt that the claim wins."""
 
-    __slots__ = ("_capacity", "_is_held", "_is_short", "is_extra_turn", "source")
+    __slots__ = ("_capacity", "_is_held", "_is_short", "_source")
 
-    def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool, is_extra_turn: bool) -> None:
-        self.source = source
-        self.is_extra_turn = is_extra_turn
+    def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool) -> None:
+        self._source = source
         self._capacity = capacity
         self._is_held = True
-        self._is_short = is_short or is_extra_turn
+        self._is_short = is_short
         capacity.reserved += 1
         source.running += 1
         source.running_short += self._is_short
@@ -64,5 +61,5 @@ class Reservation:
         if self._is_held:
             self._is_held = False
             self._capacity.reserved -= 1
-            self.source.running -= 1
-            self.source.running_short -= self._is_short
+            self._source.running -= 1
+            self._source.running_short -= self._is_short

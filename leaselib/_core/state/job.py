@@ -171,6 +171,8 @@ class Claim(abc.ABC):
     """Its serial number in the dispatcher, while it waits for a worker."""
     is_short: bool = field(default=False, init=False)
     """The result of `expects_short_run` when the claim reached the dispatcher."""
+    is_extra_turn: bool = field(default=False, init=False)
+    """Whether the claim got its worker only because it is short."""
     reservation: Reservation | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:

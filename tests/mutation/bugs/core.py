@@ -221,9 +221,9 @@ def run_requests_are_ignored(original, *args):
 # Fairness
 
 
-@wrapper("_core.dispatcher:_Queue.rank", Workday("L21"))
-def oldest_slot_goes_first_whatever_its_source(original, queue):
-    urgency, _, _, age = original(queue)
+@wrapper("_core.dispatcher:Dispatcher._rank", Workday("L21"))
+def oldest_slot_goes_first_whatever_its_source(original, dispatcher, queue):
+    urgency, _, _, age = original(dispatcher, queue)
     return urgency, 0, 0, age
 
 
