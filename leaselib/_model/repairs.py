@@ -140,7 +140,7 @@ def as_served(request_id: str, request: RunRequest, *, covers_missed: bool) -> R
 
 
 def single_call_slots_ms(state: JobState) -> list[int]:
-    """Return the slots of the requests that repair a function without `ctx`."""
+    """Return the slot of each *single call*: the one rerun that a repair requests for a function without `ctx`."""
     requests = state.facts.run_requests.items()
     return [one.rerun_of_ms for key, one in requests if key.startswith(SINGLE_CALL_ID_PREFIX) and one.rerun_of_ms]
 

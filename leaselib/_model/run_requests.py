@@ -1,12 +1,18 @@
-"""The stages of a run request. Callers, instances, monitoring and exports all use this reading.
+"""Read the run requests in a job's record.
+
+A *run request* asks the instances to start a rerun or an extra run, because the caller may not have the job's code.
+There are two kinds:
+
+- The caller of `run_now` or `rerun` waits for the start. Its request has a deadline, and the caller removes it.
+- A *queued* request is a rerun for which nobody waits, as in a repair. It has no deadline, and an instance removes it.
+
+A request passes through three stages:
 
 | stage | meaning | what ends it |
 | --- | --- | --- |
-| pending | It can start a run. | A claim writes the run's slot into it, or its deadline passes. |
+| pending | No run has started for it. | A claim writes the slot of the new run into it, or its deadline passes. |
 | started | Its run is unfinished. | The run ends. |
-| ended | The record may not reflect the outcome yet. | An instance stores `repairs.review`, which deletes it. |
-
-A request whose caller waits for the start belongs to that caller, who then replaces it with `after_caller_left`.
+| ended | Its slot may still be listed as missing. | An instance records the outcome and removes the request. |
 """
 
 from __future__ import annotations
@@ -16,17 +22,20 @@ from leaselib._model.records import JobState
 
 
 def pending(state: JobState, now_ms: int) -> dict[str, RunRequest]:
-    """Return the requests that can still start a run, by ID: those of waiting callers, then the oldest slot first."""
-    requests = [item for item in state.facts.run_requests.items() if item[1].is_pending(now_ms)]
-    return dict(sorted(requests, key=lambda item: _rank(item[1])))
+    """Return the pending requests by ID, in the order in which they start."""
+    requests = [(key, request) for key, request in state.facts.run_requests.items() if request.is_pending(now_ms)]
+    return dict(sorted(requests, key=lambda item: _start_order(item[1])))
 
 
-def _rank(request: RunRequest) -> tuple[bool, int]:
-    return request.is_queued, (request.rerun_of_ms or 0) if request.is_queued else request.deadline_ms
+def _start_order(request: RunRequest) -> tuple[int, int]:
+    """Put the requests of waiting callers first, by deadline, and then the queued ones, oldest slot first."""
+    if request.is_queued:
+        return 1, request.rerun_of_ms or 0
+    return 0, request.deadline_ms
 
 
 def queued(state: JobState, now_ms: int) -> dict[str, RunRequest]:
-    """Return the pending requests for which no caller waits, by metadata key, in the order in which they start."""
+    """Return the pending requests of the queued kind by metadata key, in the order in which they start."""
     return {REQUEST_KEY_PREFIX + key: request for key, request in pending(state, now_ms).items() if request.is_queued}
 
 
@@ -42,14 +51,18 @@ def ended(state: JobState) -> dict[str, RunRequest]:
 def slots_being_rerun(state: JobState, now_ms: int) -> set[int]:
     """Return the slots that have a pending or a started rerun."""
     slots_ms = [request.rerun_of_ms for request in pending(state, now_ms).values()]
-    for run in state.unfinished:  # An extra run that serves a request does not name the slot itself.
+    for run in state.unfinished:
+        # A job with `covers_missed` is repaired by an extra run. Only its request says which slot that is for.
         served = (request for request in state.facts.run_requests.values() if request.slot_ms == run.slot_ms)
         slots_ms += [run.rerun_of_ms, *(request.rerun_of_ms for request in served)]
     return {slot_ms for slot_ms in slots_ms if slot_ms is not None}
 
 
 def after_caller_left(slot_ms: int | None, rerun_of_ms: int | None) -> list[int | None] | None:
-    """Return what replaces a request that its caller no longer needs. Only a rerun that has started must stay."""
+    """Return the stored value that replaces a request once its caller has stopped waiting, or None to remove it.
+
+    The request of a rerun that has started becomes a queued one, so that an instance records its outcome.
+    """
     if slot_ms is None or rerun_of_ms is None:
         return None
     return RunRequest(QUEUED_DEADLINE_MS, slot_ms, rerun_of_ms).to_json()
