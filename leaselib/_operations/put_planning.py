@@ -6,6 +6,7 @@ from leaselib._model import lost_slots, registry, run_requests
 from leaselib._model.metadata import DECODE_ERRORS, LAST_REQUEST_KEY, REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
+from leaselib._model.repairs import is_one_off
 from leaselib._model.slots import has_slot, read_schedule, schedule_of
 from leaselib._operations.updates import Change
 from leaselib._util import randomness
@@ -125,7 +126,13 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
         )
         return [message]
     messages = schedule_warnings(schedule)
-    if isinstance(schedule, At) and state.newest is not None and _names_slot(schedule, state.newest.slot_ms):
+    if old is not None and isinstance(schedule, At) and state.facts.failure_slots and not is_one_off(state):
+        messages.append(
+            "It is now a one-off, so its failed runs were dropped from its missing work: "
+            f"{lost_slots.describe([], state.facts.failure_slots)}. If you need their work, rerun each by its time "
+            "after the one-off has run."
+        )
+    if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms == state.newest.slot_ms:
         messages.append(
             f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "
             "it the current time, or use another name."
@@ -152,9 +159,18 @@ def current_definition(state: JobState) -> StoredDefinition | None:
         return None
 
 
-def _names_slot(schedule: At, slot_ms: int) -> bool:
-    """Return whether a one-off's time is this slot. Forms and database columns often drop the fraction of a second."""
-    return schedule.slot_ms in (slot_ms, slot_ms - slot_ms % 1000)
+def keep_exact_time(state: JobState, definition: StoredDefinition) -> StoredDefinition:
+    """Keep the time of a one-off that has started or finished, if the new time only lacks its fraction of a second.
+
+    Forms and database columns often drop that fraction, and a new time would run the one-off again.
+    """
+    old = None if state.facts.due_ms is not None else current_definition(state)
+    if old is None:
+        return definition
+    old_time, new_time = read_schedule(old.schedule), read_schedule(definition.schedule)
+    if isinstance(old_time, At) and isinstance(new_time, At) and new_time.slot_ms == old_time.slot_ms // 1000 * 1000:
+        return definition._replace(schedule=old.schedule)
+    return definition
 
 
 def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
@@ -163,8 +179,6 @@ def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
     It is in the past only for a one-off, and for a schedule that has just begun, as with `Every(start=now)`.
     """
     if isinstance(schedule, At):
-        if state.newest is not None and _names_slot(schedule, state.newest.slot_ms):
-            return state.newest.slot_ms
         if state.newest is not None and schedule.slot_ms < state.newest.slot_ms:
             return state.newest.slot_ms + 1  # The lease rules refuse a slot that a newer run has overtaken.
         return schedule.slot_ms
