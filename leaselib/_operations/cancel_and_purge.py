@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from datetime import datetime
 
-from leaselib._model import registry
+from leaselib._model import lost_slots, registry
 from leaselib._model.fleet import Fleet
 from leaselib._model.records import CANCELLED_PREFIX, JobState
 from leaselib._model.requests import Cancel, FindJobs, Purge
@@ -17,7 +17,6 @@ from leaselib._operations.storage import JOBS_PER_QUERY, send_all, walk_index
 from leaselib._operations.updates import Change, update_job, update_jobs
 from leaselib._util.batching import batched
 from leaselib._util.clock import from_ms, to_ms
-from leaselib._util.formatting import format_iso
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
 from leaselib._util.validation import check_bool, check_name
@@ -78,17 +77,29 @@ class CancelAndPurge(Action):
 
     def purge(self, job: str, force: bool) -> int:
         request = Purge(check_name("job", job), check_bool("force", force))
-        failed_ms: list[int] = []
+        dropped_ms: set[int] = set()
         with suppress(StoreError):  # A purge is also the remedy for a record that cannot be read.
-            failed_ms = read_review(self._store, self._read(job), self._timeout).slots_to_report_ms(self._now_ms())
+            dropped_ms = self._slots_dropped_by_purge_ms(self._read(job), force)
         deleted = self._send(request)
-        if failed_ms:
-            first, last = (format_iso(from_ms(slot_ms)) for slot_ms in (failed_ms[0], failed_ms[-1]))
-            _log.warning("The purge dismissed %d failed slots of job %r, %s to %s.", len(failed_ms), job, first, last)
+        if dropped_ms:
+            _log.warning(
+                "The purge of job %r has dropped these slots from its missing work: %s. You can still rerun each of "
+                "them by its time.",
+                job,
+                lost_slots.describe([], dropped_ms),
+            )
         if not deleted:
             self._await_replicas(job)
         self._unlist_if_unused(job)
         return deleted
+
+    def _slots_dropped_by_purge_ms(self, state: JobState, force: bool) -> set[int]:
+        """Return the missing slots that only their runs keep listed. A purge leaves the list of ranges."""
+        review = read_review(self._store, state, self._timeout)
+        slots_ms = {run.original_ms for run in review.open_failures} & set(review.failed_slots_ms(self._now_ms()))
+        if force:
+            slots_ms |= {run.original_ms for run in state.unfinished if not run.is_extra}
+        return {slot_ms for slot_ms in slots_ms if not lost_slots.is_lost(state, slot_ms)}
 
     def _unlist_if_unused(self, job: str) -> None:
         """Remove a purged job that nothing defines any more. If that fails, the purge has still succeeded."""
@@ -103,16 +114,18 @@ class CancelAndPurge(Action):
             if self._is_in_this_process(job) or any(instance.alive for instance in holders):
                 return None
             # An instance that registers, starts or hides the job meanwhile changes one of these keys.
-            expected = state.facts.expected("version", "since", "due", "removed", registry.LAST_WRITER_KEY)
+            expected = state.facts.expected("version", "since", "due", "removed", "paused", registry.LAST_WRITER_KEY)
+            if not was_defined and state.facts.due_ms is None:
+                return Change(registry.removal(state.metadata, now_ms), expected)
             # Its program may only be stopped. A hidden job keeps its due time and its lost slots.
-            hiding = registry.dropped(state.metadata, now_ms) if was_defined else {}
-            return Change(hiding or registry.removal(state.metadata, now_ms), expected)
+            hiding = registry.dropped(state.metadata, now_ms)
+            return Change(hiding, expected) if hiding else None
 
         try:
             if update_job(self._store, job, plan, timeout=self._timeout) and was_defined:
                 _log.warning(
-                    "No running instance has job %r, so the purge has also removed it. Until an instance registers it "
-                    "again, it is not reported as overdue.",
+                    "No running instance has job %r, so the purge has also removed it from the lists. If an instance "
+                    "registers it again within 30 days, the slots since its last run are listed as lost.",
                     job,
                 )
         except StoreError as error:

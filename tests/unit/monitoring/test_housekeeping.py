@@ -7,7 +7,7 @@ import pytest
 from leaselib import At, Every, MemoryStore, Scheduler, overview
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.registry import registrations_of
-from leaselib._monitoring import housekeeping, scan
+from leaselib._monitoring import expiry, housekeeping, scan
 from leaselib._monitoring.overdue import find_overdue
 from tests.support.fast_polling import override_timing
 from tests.support.harness import World, spec
@@ -188,7 +188,7 @@ def test_programs_that_start_without_jobs_do_not_drop_each_others_jobs():
 
 
 def test_finished_one_offs_are_deleted_after_their_retention(records, monkeypatch):
-    monkeypatch.setattr(housekeeping, "BATCH_SIZE", 2)
+    monkeypatch.setattr(expiry, "BATCH_SIZE", 2)
     for name in "abc":  # The store refuses to delete these, and they come first in the index.
         records.run(name, None, lease=10_000)
     for name in "abcdefg":

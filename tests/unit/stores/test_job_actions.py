@@ -133,10 +133,11 @@ def test_purge_unlists_only_a_job_that_nothing_defines(store):
 def test_purge_warns_only_when_it_removes_a_job_in_code(store, caplog):
     register_instance(store, "api-1", {"held": "every 1 h"}, to_ms(NOW))
     store.claim("undefined", NOW, "token", "api-1")
+    store.finish("undefined", NOW, "token", "success")
     for job in ("code", "code", "held", "stored", "undefined"):
         store.purge(job, force=True)
     (message,) = caplog.messages
-    assert message.startswith("No running instance has job 'code', so the purge has also removed it.")
+    assert message.startswith("No running instance has job 'code', so the purge has also removed it")
 
 
 def test_run_of_a_deleted_job_can_be_cancelled(store):

@@ -1,0 +1,93 @@
+"""Delete the jobs whose retention has ended. Missing work delays that for a while, and is then named in a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from leaselib._model import lost_slots, rules, run_requests
+from leaselib._model.records import JobState
+from leaselib._model.registry import removal
+from leaselib._model.repairs import Review
+from leaselib._model.requests import DeleteExpiredJob, FindJobs
+from leaselib._model.slots import schedule_of
+from leaselib._monitoring.scan import BATCH_SIZE, Scan
+from leaselib._operations.repair.job_plan import plan_job
+from leaselib._operations.rerun_targets import SEARCHED_RUNS, read_reviews
+from leaselib._operations.selection import Selection
+from leaselib._util.batching import batched
+from leaselib._util.logs import get_logger
+from leaselib.stores import DEFAULT_TIMEOUT_S
+
+MAX_DELETIONS = 100_000
+GRACE_MS = 30 * 86_400_000
+"""How long a finished stored job outlives its retention if its work is missing."""
+RECHECK_MS = 86_400_000
+"""How often such a job is examined, because it may have been repaired or dismissed."""
+_JOBS_PER_REVIEW = 25
+_MISSING = Selection(state="missing")
+
+_log = get_logger("leaselib.store")
+
+
+def delete_expired_jobs(scan: Scan) -> None:
+    """Delete expired jobs for as long as the scan may continue."""
+    expired = scan.store.indexed_jobs(FindJobs("expires", max_ms=scan.now_ms), MAX_DELETIONS)
+    for names in batched(expired, BATCH_SIZE):
+        if not scan.should_continue():
+            return
+        _delete_batch(scan, names)
+
+
+def _delete_batch(scan: Scan, names: Sequence[str]) -> None:
+    states = [state for state in scan.store.job_states(names, 1).values() if isinstance(state, JobState)]
+    waiting = {state.job for state in states if run_requests.queued(state, scan.now_ms)}
+    spared_until_ms: dict[str, int] = {}
+    missing_work: dict[str, str] = {}
+    # A job without a definition was deleted on purpose, and its missing work with it.
+    listed = (state for state in states if state.facts.is_defined and _MISSING.matches(state))
+    for batch in batched(listed, _JOBS_PER_REVIEW):
+        for review in read_reviews(scan.store, batch, SEARCHED_RUNS, DEFAULT_TIMEOUT_S):
+            if not (slots := _describe_missing_work(scan, review)):
+                continue
+            missing_work[review.state.job] = slots
+            if review.state.facts.is_stored and (end_ms := _end_of_grace_ms(review, scan.now_ms)) > scan.now_ms:
+                spared_until_ms[review.state.job] = min(end_ms, scan.now_ms + RECHECK_MS)
+    _postpone(scan, spared_until_ms)
+
+    for name in _delete(scan, [name for name in names if name not in waiting and name not in spared_until_ms]):
+        if name in missing_work:
+            _log.warning("Job %r has expired, and was deleted with its missing work: %s.", name, missing_work[name])
+
+
+def _describe_missing_work(scan: Scan, review: Review) -> str:
+    """Name a job's failed and lost slots. The text is empty if there are none, or if they need no rerun."""
+    plan = plan_job(review, scan.fleet, scan.now_ms)
+    if plan is not None and plan.rule == "succeeded-since":
+        return ""
+    failed_ms = (ms for ms in review.failed_slots_ms(scan.now_ms) if not lost_slots.is_lost(review.state, ms))
+    return lost_slots.describe(review.state.facts.lost, failed_ms)
+
+
+def _end_of_grace_ms(review: Review, now_ms: int) -> int:
+    """Return when a stored job is deleted in any case. Its retention counts from the start or loss of its last slot."""
+    facts, schedule = review.state.facts, schedule_of(review.state)
+    starts_ms = (rules.first_start_ms(run) for run in review.failures if not run.was_requested)
+    last_slot_ms = None if schedule is None else schedule.latest_ms(now_ms)
+    times_ms = [facts.since_ms, facts.lost_at_ms, last_slot_ms, *starts_ms]
+    return max(filter(None, times_ms), default=0) + (facts.retention_ms or 0) + GRACE_MS
+
+
+def _postpone(scan: Scan, expires_ms: dict[str, int]) -> None:
+    jobs = [job for job in scan.read(expires_ms) if job.state.facts.expires_ms is not None]  # It may have a new time.
+    scan.update([(job, {"expires": expires_ms[job.state.job]}) for job in jobs])
+
+
+def _delete(scan: Scan, names: list[str]) -> list[str]:
+    """Delete jobs, and return the names of those that are gone."""
+    # The store refuses to delete a job that a late claim could revive.
+    responses = dict(zip(names, scan.store.send_batch([DeleteExpiredJob(name) for name in names]), strict=True))
+    # That includes a hidden job, until its definition has been removed. The next scan then deletes the rest.
+    refused = scan.read(name for name in names if responses[name] is not True)
+    hidden = [job for job in refused if job.dropped and job.state.facts.is_dropped]
+    removed = scan.update([(job, removal(job.state.metadata, scan.now_ms)) for job in hidden])
+    return [name for name in names if responses[name] is True or name in removed]
