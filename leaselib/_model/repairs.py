@@ -16,7 +16,7 @@ An instance stores it, and code that shows, reruns or exports the job applies it
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -124,13 +124,6 @@ def is_one_off(state: JobState) -> bool:
 def is_repaired_by_one_run(state: JobState) -> bool:
     """Return whether the record shows that one success does all of a job's missing work."""
     return is_one_off(state) or has_covers_missed(state)
-
-
-def lost_slots_to_rerun(state: JobState, after_ms: int = rules.MIN_TIME_MS) -> Iterator[int]:
-    """Yield the lost slots after a time that need a rerun, oldest first. With `covers_missed`, one stands for all."""
-    if has_covers_missed(state):
-        return (lost.last_ms for lost in state.facts.lost[-1:] if lost.last_ms > after_ms)
-    return lost_slots.oldest_first(state, after_ms)
 
 
 def as_served(request_id: str, request: RunRequest, *, covers_missed: bool) -> RunRequest:

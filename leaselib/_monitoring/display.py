@@ -39,7 +39,7 @@ LEFT_OUT = {
     "running": "a run has not finished",
     "waiting": "the one-off has a new time, at which it runs anyway",
     "deleted": "the failed run has been deleted, or its work is done",
-    "extra": "the failed run was an extra run, or was cancelled. To repeat it, name its slot",
+    "extra": "the failed run was an extra run. To repeat it, name its slot",
     "cancelled": "work whose last run or rerun was cancelled. To run it anyway, name its slot",
     "hung": "work that a hung call may still do. Restart that instance, or name the slot to run it anyway",
     "removed": "the job has been removed",

@@ -30,7 +30,7 @@ _RULES: dict[Rule, str] = {
     "covers-missed": "It has covers_missed=True, so one call does all missing work.",
     "no-context": "It takes no ctx, so it is called at most once. A success dismisses the other slots.",
     "succeeded-since": "It takes no ctx and has succeeded since, so these slots are dismissed.",
-    "not-missing": "Its failed run was cancelled, was an extra run or is no longer kept. To repeat it, rerun its slot.",
+    "not-missing": "Its failed run was an extra run, or is no longer kept. To repeat it, rerun its slot.",
 }
 
 
@@ -40,7 +40,7 @@ class PlanRow(NamedTuple):
     Attributes:
         job: The job's name, if there is only one.
         capped: Whether more slots are lost than were counted.
-        failed_capped: Whether more slots may have failed than are kept.
+        failed_capped: Whether more slots may have failed than were counted.
         repeats_cancelled_rerun: Always false. Scripts may read this key.
     """
 
@@ -66,7 +66,8 @@ class PlanRow(NamedTuple):
 
     @property
     def calls_text(self) -> str:
-        return _count(self.calls, self.capped and self.rule == "each-slot")
+        is_capped = self.capped or (self.failed_capped and self.failed >= MAX_SKIP_COUNT)
+        return _count(self.calls, is_capped and self.rule == "each-slot")
 
     @property
     def missing_text(self) -> str:
@@ -105,16 +106,17 @@ def plan_rows(plan: RepairPlan) -> list[PlanRow]:
 def _row(jobs: list[JobPlan]) -> PlanRow:
     first = jobs[0]
     ends_ms = [end_ms for job in jobs for end_ms in job.ends_ms]
-    lost_counts = [lost.slot_count for job in jobs for lost in job.state.facts.lost]
+    lost_counts = [lost.slot_count for job in jobs for lost in job.state.facts.never_started]
+    old_counts = [lost.slot_count for job in jobs for lost in job.state.facts.old_failures]
     return PlanRow(
         job=first.state.job if len(jobs) == 1 else None,
         handler=first.state.facts.handler,
         jobs=len(jobs),
         calls=sum(job.calls for job in jobs),
-        failed=sum(len(job.failed_ms) for job in jobs),
+        failed=sum(len(job.failed_ms) for job in jobs) + sum(old_counts),
         lost=sum(lost_counts),
         capped=any(count >= MAX_SKIP_COUNT for count in lost_counts),
-        failed_capped=any("older" in job.omissions for job in jobs),
+        failed_capped=MAX_SKIP_COUNT in old_counts or any(job.lacks_older_failures for job in jobs),
         first=from_ms(min(ends_ms)) if ends_ms else None,
         last=from_ms(max(ends_ms)) if ends_ms else None,
         rule=first.rule,

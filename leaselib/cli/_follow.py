@@ -6,7 +6,6 @@ import argparse
 from datetime import datetime
 
 from leaselib._model.views import Run
-from leaselib._util import clock
 from leaselib._util.formatting import format_iso, format_time
 from leaselib.cli import _arguments, _json
 from leaselib.cli._changes import run_changes
@@ -55,7 +54,7 @@ def _follow(store: Store, current: Run, args: argparse.Namespace) -> Run:
             print_changes(previous, current, previous_time, now)
         if current.status != "running" or args.detach:
             return current
-        clock.sleep(POLL_INTERVAL_S)
+        store._wait_for_reruns(POLL_INTERVAL_S)
         latest = store.get(current.job, current.slot, timeout=args.timeout)
         if latest is None:
             raise StoreError(f"The run for slot {format_iso(current.slot)} was deleted, so its outcome is unknown.")

@@ -30,6 +30,8 @@ from leaselib.testing._triggers import Point
 T = TypeVar("T")
 
 SCAN_INTERVAL_MS = 60_000
+MAX_UNATTENDED_S = 120
+"""How long a command waits without an instance. The test cannot start one until the command has returned."""
 
 
 class SimulatedStore(MemoryStore):
@@ -38,11 +40,16 @@ class SimulatedStore(MemoryStore):
     def __init__(self, cluster: SimulatedCluster) -> None:
         super().__init__(clock=cluster.clock)
         self._cluster = cluster
+        self._unattended_s = 0.0
 
     def _wait_for_instances(self, seconds: float) -> None:  # noqa: ARG002
         self._cluster.advance(0)
 
     def _wait_for_reruns(self, seconds: float) -> None:
+        self._unattended_s = 0 if self._cluster.running_instances() else self._unattended_s + seconds
+        if self._unattended_s > MAX_UNATTENDED_S:
+            self._unattended_s = 0
+            raise StoreError("No simulated instance is running, so this would wait forever. Call start() first.")
         self._cluster.poll_stored_jobs()
         self._cluster.advance(round(seconds * 1000))
 

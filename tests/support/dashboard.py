@@ -111,7 +111,7 @@ class SampleStore(MemoryStore):
 
     def add_run(self, job="sync", status="success", error=None, *, checkpoint=None, runner="api-1", lease=30):
         """Start a run, finish it unless `status` is "running", and return it as it was when it started."""
-        slot = from_ms(next(self._slots_ms))
+        slot = min(from_ms(next(self._slots_ms)), self.now())  # Thousands of runs would overtake the clock.
         claim = self.claim(job, slot, f"token-{to_ms(slot)}", runner, lease=lease, overlap="allow", max_late=10**6)
         assert claim.outcome == "won"
         if checkpoint is not None:

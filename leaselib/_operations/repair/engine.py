@@ -16,7 +16,7 @@ from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
 from leaselib._model.rules.jobs import with_changes
 from leaselib._operations.action import ALL_JOBS, Action
-from leaselib._operations.repair.job_plan import Wait
+from leaselib._operations.repair.job_plan import JobPlan, Wait
 from leaselib._operations.repair.job_repair import JobRepair
 from leaselib._operations.repair.plan import RepairPlan, find_wait, without_traceback
 from leaselib._operations.rerun_targets import read_review
@@ -97,7 +97,7 @@ class PlannedRepair(Action):
     def run(self, wait_s: float, on_round: Callable[[], None] = lambda: None) -> None:
         """Follow the jobs for up to `wait_s`, and then queue what fits. Call `on_round` after each poll."""
         self._started_ms = self._now_ms()
-        self._dismiss([job.state.job for job in self._plan.jobs if job.rule == "succeeded-since"])
+        self._dismiss([job for job in self._plan.jobs if job.rule == "succeeded-since"])
         for job in self._plan.jobs:
             if job.calls:
                 self._jobs[job.state.job] = JobRepair(job, tries_all=self._plan.tries_all)
@@ -180,7 +180,7 @@ class PlannedRepair(Action):
             self.result.unqueued.append(name)
         if job.plan.rule == "no-context" and len(set(job.plan.ends_ms)) > 1:
             if job.done:
-                self._dismiss([name])  # An instance has done this already, unless it runs an older release.
+                self._dismiss([job.plan])  # An instance has done this already, unless it runs an older release.
             elif job.awaited_ms:
                 self._audit(self._record(name, "dismiss")._replace(selection="slots before the next success"))
 
@@ -191,12 +191,14 @@ class PlannedRepair(Action):
         self.result.queued += len(job.awaited_ms)
         if not job.awaited_ms:
             self.result.waiting.pop(name, None)
-        if job.plan.rule == "each-slot" and (lost_ms := set(lost_slots.oldest_first(job.state, self._started_ms))):
+        lost_ms = set(lost_slots.oldest_first(lost_slots.only(job.state, has_run=False), self._started_ms))
+        if lost_ms and job.plan.rule == "each-slot":
             self.result.overlapped[name] = lost_ms
         return job
 
-    def _dismiss(self, names: list[str]) -> None:
-        """Dismiss the slots before the last success of functions without `ctx`."""
+    def _dismiss(self, jobs: list[JobPlan]) -> None:
+        """Dismiss the slots before the last success of functions without `ctx`. Report it only if none of them stay."""
+        last_ms = {job.state.job: max(job.ends_ms) for job in jobs}
         cleared: dict[str, bool] = {}
 
         def plan(state: JobState, _now_ms: int) -> Change | None:
@@ -207,10 +209,11 @@ class PlannedRepair(Action):
                 state, failures, {run.original_ms for run in failures if run.original_ms < until_ms}
             )
             changes |= repairs.cover_all_before(with_changes(state, changes), until_ms)
-            cleared[state.job] = all(lost.first_ms >= until_ms for lost in with_changes(state, changes).facts.lost)
+            ranges = with_changes(state, changes).facts.lost
+            cleared[state.job] = last_ms[state.job] < min([until_ms, *(lost.first_ms for lost in ranges)])
             return Change(changes, repairs.guard(state, changes)) if changes else None
 
-        for name, outcome in update_jobs(self._store, dict.fromkeys(names, plan), timeout=self._timeout).items():
+        for name, outcome in update_jobs(self._store, dict.fromkeys(last_ms, plan), timeout=self._timeout).items():
             if isinstance(outcome, LeaselibError):
                 self.result.errors.add(name, outcome)
             elif cleared[name]:

@@ -41,9 +41,11 @@ class JobPlan(NamedTuple):
     Attributes:
         state: The job when the plan was made. Slots that fail or are lost later are not part of the plan.
         failed_ms: The failed slots, oldest first.
-        includes_lost: Whether the plan also covers the lost slots. `failed_ms` then has none of them.
+        includes_lost: Whether the plan also covers the ranges in `state.facts.lost`, which hold the lost slots and the
+            old failures. `failed_ms` then has none of their slots.
         tried_ms: The slot whose rerun failed last. The reruns begin after it, so that it blocks no others.
         omissions: Why other work than `holds` is left out, as keys of `BulkResult.skipped`.
+        lacks_older_failures: Whether the job may have failed slots that its record no longer keeps.
         dead_run_ms: The slot of a run whose instance has died. An instance continues it before it starts a rerun.
         may_still_run_on: The running instances that began a missing slot and never reported its end.
     """
@@ -55,6 +57,7 @@ class JobPlan(NamedTuple):
     tried_ms: int = MIN_TIME_MS
     holds: Holds = Holds()
     omissions: tuple[str, ...] = ()
+    lacks_older_failures: bool = False
     dead_run_ms: int | None = None
     waits_for: Wait | None = None
     may_still_run_on: frozenset[str] = frozenset()
@@ -118,10 +121,11 @@ def plan_job(review: Review, fleet: Fleet, now_ms: int) -> JobPlan | None:
     if not failed_ms and not state.facts.lost:
         return JobPlan(state, "not-missing", []) if state.facts.has_failed and not state.unfinished else None
     plan = JobPlan(state, choose_rule(state, fleet), failed_ms, tried_ms=last_tried_ms(review))
+    plan = plan._replace(lacks_older_failures=lacks_older_failures(review))
     if plan.rule == "no-context" and review.done_until_ms > max(plan.ends_ms):
-        return JobPlan(state, "succeeded-since", failed_ms)
+        return plan._replace(rule="succeeded-since")
     holds = find_holds(plan, review, fleet)
-    omissions = {"older": lacks_older_failures(review), "schedule": lost_slots.has_unknown_slots(state)}
+    omissions = {"older": plan.lacks_older_failures, "schedule": lost_slots.has_unknown_slots(state)}
     return plan._replace(
         holds=holds if plan.is_per_slot else Holds(job=holds.job),
         omissions=tuple(cause for cause, applies in omissions.items() if applies and plan.is_per_slot),
@@ -180,7 +184,10 @@ def last_tried_ms(review: Review) -> int:
 
 
 def lacks_older_failures(review: Review) -> bool:
-    """Return whether a job may have failed slots that its record no longer keeps."""
+    """Return whether a job may have failed slots that its record no longer keeps.
+
+    Only a job that needs each slot moves its old failures to its list, and instances of release 0.7 never do.
+    """
     kept_count = len(review.state.facts.failure_slots)
     is_incomplete = kept_count == MAX_KEPT_FAILURES or len(review.failures) < kept_count
     return is_incomplete and not repairs.is_repaired_by_one_run(review.state)

@@ -53,17 +53,20 @@ def _last_failure(review: Review, now_ms: int) -> JobPlan:
 
 
 def _all_failures(review: Review, now_ms: int) -> JobPlan:
-    slots_ms = sorted({*review.failed_slots_ms(now_ms), *lost_slots.failed_ms(review.state)})
-    if not slots_ms:
+    state = lost_slots.only(review.state, has_run=True)
+    slots_ms = sorted(slot_ms for slot_ms in review.failed_slots_ms(now_ms) if not lost_slots.is_lost(state, slot_ms))
+    if not slots_ms and not state.facts.lost:
         return _plan(review, [], _why_none(review))
-    return _plan(review, slots_ms, "older" if lacks_older_failures(review) else None)
+    plan = _plan(review, slots_ms, "older" if lacks_older_failures(review) else None)
+    return plan._replace(state=state, includes_lost=True)
 
 
 def _lost_slots(review: Review, _now_ms: int) -> JobPlan:
-    state = review.state
+    state = lost_slots.only(review.state, has_run=False)
     if repairs.has_covers_missed(state):  # One run does the work of all.
         return _plan(review, [lost.last_ms for lost in state.facts.lost[-1:]], None)
-    return _plan(review, [], "schedule" if lost_slots.has_unknown_slots(state) else None)._replace(includes_lost=True)
+    plan = _plan(review, [], "schedule" if lost_slots.has_unknown_slots(state) else None)
+    return plan._replace(state=state, includes_lost=True)
 
 
 def _why_none(review: Review) -> str | None:

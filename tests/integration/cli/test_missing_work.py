@@ -7,61 +7,19 @@ from functools import partial
 
 import pytest
 
-from leaselib import Every, Scheduler, overview
-from leaselib._monitoring.repair_report import plan_rows
+from leaselib import At, Every, Scheduler, overview
+from leaselib._monitoring.repair_report import describe_progress, plan_rows
+from leaselib._operations.repair.engine import queue_repair
 from leaselib._operations.repair.plan import plan_repair
+from leaselib._operations.repair.progress import RepairProgress, read_progress
 from leaselib._operations.selection import Selection
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 from tests.support.dashboard import SampleStore
+from tests.support.shop import Shop
 from tests.support.work import at_most_calls
 
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
-
-
-class Shop:
-    """A job that runs every ten minutes, after a downtime that has cost it slots."""
-
-    def __init__(self, stack, capsys, lost, kind="code", *, plain=False, **options):
-        self.calls, self.duration = [], 0
-        self.fails = lambda slot: False
-        self._capsys = capsys
-        function = (lambda shop: self._work(None)) if plain else (lambda ctx, shop: self._work(ctx.slot))
-        self.scheduler = scheduler = Scheduler("memory://")
-        if kind == "code":
-            scheduler.add(function, Every(minutes=10), name="job", kwargs={"shop": 1}, **options)
-        else:
-            scheduler.handler("work", **options)(function)
-        self.simulation = simulation = stack.enter_context(Simulation(scheduler, raise_errors=False))
-        self.store = simulation.store
-        if kind == "stored":
-            scheduler.put_job("job", "work", Every(minutes=10), kwargs={"shop": 1})
-        simulation.advance(minutes=17)
-        scheduler.stop()
-        simulation.advance(minutes=10 * lost)
-        simulation.start()
-        simulation.advance(seconds=10)
-        self.calls.clear()
-
-    def _work(self, slot):
-        self.calls.append(slot)
-        if self.duration:
-            self.simulation.advance(self.duration)
-        if self.fails(slot):
-            raise ConnectionError("cancelled by the bank")
-
-    def command(self, *words, code=0):
-        assert run_command(list(words), "sqlite:///jobs.db", self.store) == code
-        self.out, err = self._capsys.readouterr()
-        return " ".join((self.out + err).split())
-
-    def repair(self, *words, code=0):
-        return self.command("rerun", "--missing", *words, code=code)
-
-    @property
-    def missing(self):
-        (job,) = overview(self.store)
-        return len(job.failed_slots) + sum(lost.count for lost in job.lost)
 
 
 @pytest.fixture
@@ -170,23 +128,6 @@ def test_slots_that_queued_calls_displace_are_listed(open_shop):
     assert "a rerun or an extra run was in the way" in shop.command("runs", "job")
 
 
-def test_cancelled_run_is_repeated_only_by_name(open_shop):
-    shop = open_shop(0)
-    shop.fails = lambda slot: len(shop.calls) == 1 and shop.store.cancel("job") and not shop.simulation.advance(10)
-    shop.simulation.advance(minutes=4)
-    assert "job 0 - - Its failed run was cancelled" in shop.repair()
-    assert "Queued 0 reruns" in shop.command("rerun", "--all-failures")
-    shop.command("rerun", "job")
-    assert shop.calls == shop.calls[:1] * 2
-
-
-def test_plan_points_out_a_slot_whose_rerun_was_cancelled(open_shop):
-    shop = open_shop(1)
-    shop.fails = lambda slot: shop.store.cancel("job") and not shop.simulation.advance(10)
-    assert "rerun was cancelled" not in shop.repair(code=1)
-    assert "rerun was cancelled" in shop.repair("--dry-run")
-
-
 def test_reschedule_names_the_failed_slots_that_it_hides(open_shop):
     shop = open_shop(0)
     shop.fails = lambda slot: True
@@ -195,12 +136,13 @@ def test_reschedule_names_the_failed_slots_that_it_hides(open_shop):
 
 
 @pytest.mark.extended
-def test_count_of_failed_slots_says_that_it_is_capped(open_shop):
-    shop = open_shop(0)
+@pytest.mark.parametrize(("plain", "failed", "row"), [(False, "105", "105 105"), (True, "100+", "1 100+")])
+def test_count_of_failed_slots_says_whether_it_is_capped(open_shop, plain, failed, row):
+    shop = open_shop(0, plain=plain)
     shop.fails = lambda slot: True
     shop.simulation.advance(minutes=1_050)
-    assert "100+ failed slots" in shop.command("failures")
-    assert "job 100 100+ failed" in shop.repair("--dry-run")
+    assert f"{failed} failed slots" in shop.command("failures")
+    assert f"job {row} failed" in shop.repair("--dry-run")
 
 
 @pytest.mark.long
@@ -234,3 +176,120 @@ def test_plan_warns_of_a_hung_call_until_its_process_restarts(open_shop, kind):
     plan = shop.repair("--dry-run")
     assert "1 failed" in plan
     assert "may still be running" not in plan
+
+
+@pytest.mark.parametrize("options", [{}, {"covers_missed": False}, {"plain": True, "covers_missed": False}])
+def test_plan_does_not_suggest_merging_the_slots_of_a_job_that_needs_each(open_shop, options):
+    plan = open_shop(2, **options).repair("--dry-run")
+    assert "One call for each slot." in plan
+    assert "covers_missed=True" not in plan
+
+
+@both_kinds
+@pytest.mark.parametrize("has_succeeded", [False, True])
+def test_error_filter_matches_every_failed_slot(open_shop, kind, has_succeeded):
+    shop = open_shop(0, kind)
+    errors = [KeyError("customer 7"), OSError("disk full")]
+
+    def fail(slot):
+        if errors:
+            raise errors.pop(0)
+
+    shop.fails = fail
+    shop.simulation.advance(minutes=24 if has_succeeded else 14)
+    for text in ("customer 7", "KeyError: *", "disk full"):
+        assert "job 2 2 failed" in shop.repair("--dry-run", "--error", text)
+    assert "job 2" not in shop.repair("--dry-run", "--error", "timeout")
+    assert "Queued" not in shop.command("rerun", "--failed", "--error", "customer 7")
+
+
+@both_kinds
+def test_dismissal_also_covers_a_rerun_that_failed_after_the_success(open_shop, kind):
+    shop = open_shop(0, kind, plain=True)
+    shop.fails = lambda slot: len(shop.calls) != 2
+    shop.simulation.advance(minutes=14)
+    shop.command("rerun", "job", code=1)
+    assert "Dismissed the slots" in shop.repair()
+    assert (len(shop.calls), shop.missing, shop.view.failed) == (3, 0, False)
+    assert shop.repair() == "No failed or lost slots are listed."
+
+
+def test_slots_that_stay_are_not_reported_as_dismissed(open_shop):
+    shop = open_shop(2, plain=True)
+    shop.simulation.advance(minutes=4)
+    plan = plan_repair(shop.store, Selection(state="missing"), 10)
+    shop.store.purge("job")  # The success is gone before the plan is confirmed.
+    result = queue_repair(shop.store, plan, actor="ann", reason="", timeout=10)
+    assert ([job.rule for job in plan.jobs], result.dismissed, shop.missing) == (["succeeded-since"], [], 2)
+
+
+@both_kinds
+@pytest.mark.parametrize(("options", "calls"), [({}, 3), ({"plain": True}, 1), ({"covers_missed": True}, 2)])
+def test_plan_counts_the_dead_run_that_it_continues(open_shop, kind, options, calls):
+    shop = open_shop(0, kind, **options)
+    shop.fails = lambda slot: len(shop.calls) == 1 and shop.simulation.kill()
+    shop.simulation.advance(minutes=30)
+    shop.simulation.start()
+    shop.simulation.advance(seconds=10)
+    result = json.loads(shop.repair("--json"))
+    assert result["plan"][0]["calls"] == result["done"] == len(shop.calls) - 1 == calls
+    assert (shop.missing, shop.view.unfinished) == (0, ())
+
+
+def test_repair_says_that_it_waits_behind_a_long_run(open_shop, monkeypatch):
+    monkeypatch.setattr("leaselib.cli._interaction.LOG_INTERVAL_MS", 0)
+    shop = open_shop(2)
+    slot = shop.store.now()
+    shop.store.claim("job", slot, "token", "elsewhere", lease=20, reason="manual")
+    output = shop.repair()
+    assert "0 done, 0 failed, 2 calls left. The reruns of job wait for the end of a run that is in progress." in output
+    assert "Reruns: 2 done, 0 failed." in output
+
+
+def test_queued_repair_returns_at_once_and_its_progress_can_be_read(open_shop):
+    shop = open_shop(45)
+    shop.store.pause("job")
+    selection = Selection(state="missing")
+    result = queue_repair(shop.store, plan_repair(shop.store, selection, 10), actor="ann", reason="", timeout=10)
+    assert (result.queued, result.unqueued, shop.calls) == (40, ["job"], [])
+    assert read_progress(shop.store, selection, 10) == RepairProgress(40, 0, 5, {"job": "pause"})
+    seen = []
+    shop.fails = lambda slot: seen.append(read_progress(shop.store, selection, 10)) or len(seen) == 1
+    shop.store.resume("job")
+    shop.simulation.advance(minutes=1)
+    assert seen[0] == RepairProgress(39, 1, 5)
+    assert describe_progress(read_progress(shop.store, selection, 10))[0] == "No rerun is queued or running."
+    assert read_progress(shop.store, selection, 10) == RepairProgress(0, 0, 6)
+
+
+def test_simulation_serves_more_reruns_than_an_instance_takes_on_at_once(monkeypatch):
+    monkeypatch.setattr("leaselib._core.jobs.run_requests.MAX_QUEUED_REQUESTS", 2)
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail")(lambda ctx: 1 / (ctx.reason == "manual"))
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        for number in range(30):
+            scheduler.put_job(f"mail:{number}", "mail", At(simulation.now))
+        simulation.advance(minutes=1)
+        assert run_command(["rerun", "--missing", "--detach"], "sqlite:///jobs.db", simulation.store) == 0
+        simulation.advance(minutes=1)
+        assert [job.last.status for job in overview(simulation.store)] == ["success"] * 30
+
+
+@pytest.mark.parametrize("words", [["run", "job"], ["rerun", "job"], ["rerun", "--lost", "--follow"]])
+@pytest.mark.parametrize("has_backup", [False, True])
+def test_command_ends_in_a_simulation_after_its_handler_has_killed_the_instance(open_shop, words, has_backup):
+    shop = open_shop(1)
+    if has_backup:
+        shop.simulation.start()
+    shop.fails = lambda slot: len(shop.calls) == 1 and shop.simulation.kill()
+    output = shop.command(*words, code=0 if has_backup else 1)
+    assert ("No simulated instance is running" in output, len(shop.calls)) == (not has_backup, 1 + has_backup)
+
+
+def test_plan_keeps_no_tracebacks(open_shop):
+    shop = open_shop(0)
+    shop.fails = lambda slot: True
+    shop.simulation.advance(minutes=24)
+    assert all("Traceback" in run.traceback for run in shop.store.runs("job")[:3])
+    plan = plan_repair(shop.store, Selection(state="missing"), 10)
+    assert (plan.jobs[0].calls, "Traceback" in repr(plan)) == (3, False)

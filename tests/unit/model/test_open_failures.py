@@ -7,7 +7,7 @@ from leaselib._model.metadata import REPETITION_ID_PREFIX, RunRequest
 from leaselib._model.records import IMPORT_RUNNER
 from leaselib._model.requests import ListRuns
 from tests.support.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
-from tests.support.job_states import NOW, M, job, lost, queued, registered, run, stored_job
+from tests.support.job_states import NOW, M, job, lost, queued, run, stored_job
 
 FAILURES = {
     "recurring": ([failed(M), failed(2 * M), run(3 * M)], {}, [M, 2 * M]),
@@ -91,12 +91,6 @@ def test_dismissing_a_slot_also_dismisses_failed_extra_runs():
     assert repairs.dismiss_failures(found.state, found.failures, {M}) == {"failures": None, "failed": None}
 
 
-def test_last_lost_slot_of_a_covering_job_stands_for_all():
-    state = job(lost=[lost(1, 3)], **COVERING)
-    assert list(repairs.lost_slots_to_rerun(state)) == [3 * M]
-    assert list(repairs.lost_slots_to_rerun(state, 3 * M)) == []
-
-
 @pytest.mark.parametrize(
     ("request_id", "covers_missed", "slot_ms"), [("a", True, None), ("a", False, M), (REPETITION_ID_PREFIX, True, M)]
 )
@@ -130,10 +124,6 @@ def test_run_that_covers_nothing_changes_nothing(state, last):
 
 def test_later_success_covers_the_lost_slot_of_a_one_off():
     assert not review(run(9 * M, reason="manual"), text=ONCE, lost=[lost(8, 8)]).needs(8 * M, NOW)
-
-
-def test_each_lost_slot_of_an_ordinary_job_needs_a_rerun():
-    assert list(repairs.lost_slots_to_rerun(job(lost=[lost(1, 2)], **registered()))) == [M, 2 * M]
 
 
 def test_later_success_drops_a_failed_extra_run():

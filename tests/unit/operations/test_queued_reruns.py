@@ -8,10 +8,11 @@ from leaselib._model.metadata import QUEUED_DEADLINE_MS, run_requests_of
 from leaselib._operations.repair.job_repair import JobRepair
 from leaselib._operations.repair.older_flags import select_work
 from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, MIN_RETENTION_MS, plan_drop, plan_queue
-from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, run, stored_job
+from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, registered, run, stored_job
 
 HISTORY = [run(M, "failed"), run(2 * M, "failed"), run(9 * M, "failed", rerun_of=4 * M)]
 UNKNOWN = [0, 9, "missed", 3, "Custom()"]
+OLD_FAILURES = [5 * M, 6 * M, "failed", 2]
 FULL = range(1, MAX_QUEUED_RERUNS + 1)
 FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_ms).items()}
 
@@ -31,7 +32,10 @@ FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_m
         ("failures", job(failures=[3 * M]), [], "deleted"),
         ("failures", job(failures=[M], removed=NOW), [], "removed"),
         ("failures", stored_job(text=ONE_OFF.describe(), due=8 * M, failures=[M]), [], "waiting"),
+        ("failures", job(failures=[M], lost=[OLD_FAILURES, lost(7, 7)]), [1, 5, 6], None),
         ("lost", job(), [], None),
+        ("lost", job(lost=[OLD_FAILURES, lost(7, 7)]), [7], None),
+        ("lost", job(lost=[lost(1, 3)], **registered(covers_missed=True)), [3], None),
         ("lost", job(lost=[lost(3, 6)], failures=[M, 9 * M]), [5, 6, 3, 4], None),
         ("lost", job(lost=[lost(3, 3)], **queued(3 * M)), [], "queued"),
         ("lost", job(run(NOW, "running", 3 * M), lost=[lost(3, 3)]), [], "running"),
