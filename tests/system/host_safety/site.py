@@ -16,19 +16,20 @@ from tests.support.web import responds
 from tests.system.host_safety.programs import PROGRAMS
 
 FORK_WARNING = "runs jobs and also forks child processes"
+CHECKOUT = Path(leaselib.__file__).parents[1]
 
 
 class Site:
-    def __init__(self, folder, style, apps=""):
+    def __init__(self, folder, style, apps="", programs=PROGRAMS, checkout=CHECKOUT):
         self.folder = folder
         self.port = free_port()
-        for name, source in {**PROGRAMS, "facts": "", "log": ""}.items():
-            (folder / name).parent.mkdir(exist_ok=True)
+        for name, source in {**programs, "facts": "", "log": ""}.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(source, "utf-8")
         self.environment = {
             **os.environ,
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-            "PYTHONPATH": f"{folder}{os.pathsep}{Path(leaselib.__file__).parents[1]}",
+            "PYTHONPATH": f"{folder}{os.pathsep}{checkout}",
             "HOME": str(folder),
             "FACTS": str(folder / "facts"),
             "STORE": f"sqlite:///{folder}/jobs.db",

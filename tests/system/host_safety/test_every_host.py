@@ -1,20 +1,16 @@
 """A job marks its process, holds a lock and runs a command that exits with 3, while the host replaces its workers."""
 
-import importlib.util
 import os
-import shutil
 import signal
-import tempfile
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from tests.docs import pages
-from tests.support.programs import PROJECT_ROOT, require_program, skip_missing
 from tests.support.redis_servers import RedisServer
-from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES, GUNICORN, UWSGI
+from tests.support.server_commands import GUNICORN, UWSGI
 from tests.support.waiting import until
+from tests.system.host_safety.installations import apache_site, bundle
 from tests.system.host_safety.site import FORK_WARNING, Site
 
 pytestmark = pytest.mark.system
@@ -129,30 +125,14 @@ def test_web_server(tmp_path, host, style):
 @pytest.mark.long
 @pytest.mark.parametrize("style", ["plain", "flask", "django"])
 def test_mod_wsgi(style):
-    if not (APACHE_MODULES / "mod_wsgi.so").exists():
-        skip_missing("mod_wsgi")
-    packages = "django asgiref sqlparse" if style == "django" else "flask werkzeug jinja2 markupsafe itsdangerous click"
-    with tempfile.TemporaryDirectory() as name:  # Apache has its own Python and user, so it needs its own copies.
-        site = Site(Path(name), style)
-        for package in ("leaselib", "tenacity", "blinker", *packages.split()):
-            source = Path(importlib.util.find_spec(package).origin).parent
-            shutil.copytree(source, site.folder / package, ignore=shutil.ignore_patterns("docs", "*.po"))
-        (site.folder / "shop.wsgi").write_text("from web import app as application")
-        config = APACHE_CONFIG + "WSGIScriptAlias / {folder}/shop.wsgi process-group=shop application-group=%{{GLOBAL}}"
-        (site.folder / "config").write_text(config.format(folder=name, port=site.port, modules=APACHE_MODULES))
-        for path in (site.folder, site.folder / "facts"):
-            if os.getuid() == 0:
-                shutil.chown(path, "www-data")
-        site.environment.update(PATH=os.defpath, PYTHONPATH=name)
-        check_server(site, f"{require_program('apache2')} -f {name}/config -DFOREGROUND", "SIGUSR1")
+    with apache_site(style) as (site, command):
+        check_server(site, command, "SIGUSR1")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_pyinstaller(tmp_path):
-    unused = [f"--exclude-module={name}" for name in ("django", "redis", "psycopg", "sqlalchemy", "rich", "alembic")]
-    build = ["-m", "PyInstaller", "--log-level=ERROR", f"--paths={PROJECT_ROOT}", *unused, "single.py"]
-    Site(tmp_path, "plain").run_without_jobs(*build)
+    bundle(Site(tmp_path, "plain"))
     for style in FLASK:
         check_server(Site(tmp_path, style), "dist/single/single", "restart")
 

@@ -1,0 +1,40 @@
+"""Install a site for the hosts that cannot use the tests' Python environment: mod_wsgi and PyInstaller."""
+
+import contextlib
+import importlib.util
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+from tests.support.programs import require_program, skip_missing
+from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES
+from tests.system.host_safety.site import CHECKOUT, Site
+
+
+@contextlib.contextmanager
+def apache_site(style, daemon_options="", **site_options):
+    """Yield a site and the command that serves it. Apache has its own Python and user, so it needs its own copies."""
+    if not (APACHE_MODULES / "mod_wsgi.so").exists():
+        skip_missing("mod_wsgi")
+    packages = "django asgiref sqlparse" if style == "django" else "flask werkzeug jinja2 markupsafe itsdangerous"
+    with tempfile.TemporaryDirectory() as name:
+        site = Site(Path(name), style, **site_options)
+        for package in ("leaselib", "tenacity", "blinker", "click", *packages.split()):
+            source = Path(importlib.util.find_spec(package).origin).parent
+            shutil.copytree(source, site.folder / package, ignore=shutil.ignore_patterns("docs", "*.po"))
+        (site.folder / "shop.wsgi").write_text("from web import app as application")
+        config = APACHE_CONFIG.replace("WSGIDaemonProcess shop", f"WSGIDaemonProcess shop {daemon_options}")
+        config += "WSGIScriptAlias / {folder}/shop.wsgi process-group=shop application-group=%{{GLOBAL}}"
+        (site.folder / "config").write_text(config.format(folder=name, port=site.port, modules=APACHE_MODULES))
+        for path in (site.folder, site.folder / "facts"):
+            if os.getuid() == 0:
+                shutil.chown(path, "www-data")
+        site.environment.update(PATH=os.defpath, PYTHONPATH=name)
+        yield site, f"{require_program('apache2')} -f {name}/config -DFOREGROUND"
+
+
+def bundle(site):
+    """Build `dist/single/single` in the site's folder."""
+    unused = [f"--exclude-module={name}" for name in ("django", "redis", "psycopg", "sqlalchemy", "rich", "alembic")]
+    site.run_without_jobs("-m", "PyInstaller", "--log-level=ERROR", f"--paths={CHECKOUT}", *unused, "single.py")
