@@ -30,8 +30,7 @@ SKIP_REASONS = {
 }
 CANCEL_WARNING = (
     "A function that does not call ctx.check() or ctx.sleep() keeps running, and succeeds if it finishes. A repair "
-    "leaves a cancelled run out, unless its slot was already failed or lost. If you still need the work, rerun "
-    "the slot."
+    "leaves cancelled work out. If you still need it, rerun the slot."
 )
 UNLISTED_FAILURES = "If a recurring stored job has succeeded again, its earlier failures are not listed here."
 LEFT_OUT = {

@@ -2,7 +2,7 @@
 
 Errors that differ only in numbers, addresses or quoted values form one group, and a * marks what differs. Each HTTP
 status has its own group. QUEUED counts the jobs that wait for a rerun. To rerun a group, pass its error or a part of it
-to `leaselib rerun --missing --error`.
+to `leaselib rerun --missing --error`. The groups cover the first 1,000 failed jobs.
 
 Below the table are the jobs in code whose failed slots are still listed, even if a later run has succeeded.
 
