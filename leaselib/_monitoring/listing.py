@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from datetime import datetime
 from functools import cached_property
 from itertools import chain, islice
 from typing import Literal, NamedTuple, get_args
@@ -89,13 +88,11 @@ class JobPage(NamedTuple):
 class JobListing:
     """The jobs of a store at one point in time."""
 
-    def __init__(
-        self, store: Store, instances: list[Instance] | None, timeout: float, now: datetime | None = None
-    ) -> None:
+    def __init__(self, store: Store, instances: list[Instance] | None, timeout: float) -> None:
         self.store = store
         self.timeout = timeout
         self.fleet = read_fleet(store, instances, timeout)
-        self.now_ms = to_ms(now or store.now(timeout=timeout))
+        self.now_ms = to_ms(store.now(timeout=timeout))
         self._samples: dict[FindJobs, Sample] = {}
         self._totals: dict[FindJobs, int] = {}
 

@@ -10,18 +10,19 @@ from leaselib._model.records import JobState
 from leaselib._model.views import Run
 from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.failures import cause_key, read_failure
+from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overview import overview
-from leaselib._monitoring.repair_report import describe_result
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.dismissing import Dismissing
-from leaselib._operations.repair.engine import PlannedRepair
+from leaselib._operations.repair.engine import queue_repair
 from leaselib._operations.repair.plan import RepairPlan, plan_repair
 from leaselib._operations.rescheduling import Rescheduling
-from leaselib._operations.selection import Selection
+from leaselib._operations.selection import SelectedState, Selection
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import parse_time
 from leaselib.dashboard._http import parse_int
+from leaselib.dashboard._repairs import RepairScope, within_reach
 from leaselib.errors import StoreError
 from leaselib.stores import DEFAULT_TIMEOUT_S, RunRefusedError, Store
 
@@ -31,8 +32,6 @@ PAUSE_HOURS = {"": "Until resumed", "1": "1 hour", "8": "8 hours", "24": "1 day"
 """The values and labels of the pause form's duration field."""
 RUN_WAIT_S = 10.0
 """How long "Run now" waits for an instance to start the run. Instances poll for requests several times meanwhile."""
-REPAIR_WAIT_S = 10.0
-"""How long a request follows a repair. It then queues what fits, so that the web server does not time it out."""
 REPAIR_SCOPE_FIELDS = ("handler", "cause", "q", "lost")
 HANDLER_PREFIX = "handler:"
 """An action on a handler is authorized for this prefix and the handler's name, in place of a job."""
@@ -62,18 +61,25 @@ class Submission:
 
 
 @dataclass(frozen=True)
+class Redirect:
+    """The page on which the user can follow an action."""
+
+    url: str
+
+
+@dataclass(frozen=True)
 class Action:
     """An action's implementation and its texts.
 
     Attributes:
-        perform: Carries out the action. The user is taken to the page of a run that it returns, or shown a text
+        perform: Carries out the action. The user is taken to the run or the page that it returns, or shown a text
             or a plan to confirm.
         permissions: What `authorize` must allow. A policy that denies `run` or `purge` thus covers related actions.
         page: The page that shows the result, unless it is that of the job.
         is_bulk: Whether it changes many jobs. It is then authorized for `ALL_JOBS`, whichever job the form names.
     """
 
-    perform: Callable[[Store, Submission], Run | RepairPlan | str | None]
+    perform: Callable[[Store, Submission], Run | Redirect | RepairPlan | str | None]
     permissions: tuple[str, ...]
     title: str
     button: str
@@ -112,31 +118,32 @@ def _slot(form: Submission) -> datetime:
     return from_ms(slot_ms)
 
 
-def _repair(store: Store, form: Submission) -> RepairPlan | str:
-    return _plan_or_repair(store, form, Selection(names=[form.job], label=f"job {form.job}"))
+def _repair(store: Store, form: Submission) -> RepairPlan | Redirect:
+    selection = Selection(state="missing", names=[form.job], label=f"job {form.job}")
+    return _plan_or_repair(store, form, selection, RepairScope(job=form.job))
 
 
-def _repair_all(store: Store, form: Submission) -> RepairPlan | str:
-    return _plan_or_repair(store, form, _listed_as_lost(form) if "lost" in form.fields else _failed_jobs(store, form))
+def _repair_all(store: Store, form: Submission) -> RepairPlan | Redirect:
+    if "lost" in form.fields:
+        selection = _found_by_search(form, "lost")
+    elif form.fields.get("cause"):
+        selection = _failed_jobs(store, form)
+    else:
+        selection = replace(_found_by_search(form, "missing"), handler=form.fields.get("handler") or None)
+        selection = within_reach(JobListing(store, None, DEFAULT_TIMEOUT_S), selection)
+    scope = RepairScope(handler=selection.handler or "", search=form.fields.get("q", ""))
+    return _plan_or_repair(store, form, selection, scope)
 
 
-def _plan_or_repair(store: Store, form: Submission, selection: Selection) -> RepairPlan | str:
-    """Carry out the plan if it is the one that the user has confirmed. Otherwise return it."""
-    if selection.state != "lost" and not form.fields.get("cause"):
-        selection = replace(selection, state="missing")
+def _plan_or_repair(store: Store, form: Submission, selection: Selection, scope: RepairScope) -> RepairPlan | Redirect:
+    """Queue the plan's calls if it is the one that the user has confirmed. Otherwise return it."""
     plan = plan_repair(store, selection, DEFAULT_TIMEOUT_S)
     if form.fields.get("plan") != plan.digest:
         return plan
-    repair = PlannedRepair(store, plan, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
-    repair.run(REPAIR_WAIT_S)
-    result = repair.result
-    sentences = describe_result(result)
-    if result.queued or result.overlapped:
-        sentences.append("If a job has to skip a slot during a rerun, you can rerun that slot from its history.")
+    result = queue_repair(store, plan, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
     if result.errors.count:
         _log.warning("A repair could not read or change some jobs. %s", " ".join(result.errors.messages))
-        sentences.append("Some jobs could not be read or changed. The server log names them.")
-    return " ".join(sentences)
+    return Redirect(scope.url(result.queued))
 
 
 # No page offers the bulk reruns without a plan, but scripts and the pages of earlier releases submit them.
@@ -171,17 +178,17 @@ def _failed_jobs(store: Store, form: Submission) -> Selection:
 
 
 def _rerun_all_lost(store: Store, form: Submission) -> str | None:
-    return _queue_reruns(store, form, _listed_as_lost(form))
+    return _queue_reruns(store, form, _found_by_search(form, "lost"))
 
 
-def _listed_as_lost(form: Submission) -> Selection:
-    """Select the jobs with lost slots that the list's search finds, and that the user may change one by one."""
+def _found_by_search(form: Submission, selected: SelectedState) -> Selection:
+    """Select the jobs in a state that the list's search finds, and that the user may change one by one."""
     search = form.fields.get("q", "")
 
     def is_selected(state: JobState) -> bool:
         return search.casefold() in state.job.casefold() and form.may_act_on(state.job)
 
-    return Selection(state="lost", where=is_selected, label=f"name contains {search!r:.100}" if search else "")
+    return Selection(state=selected, where=is_selected, label=f"name contains {search!r:.100}" if search else "")
 
 
 def _queue_reruns(store: Store, form: Submission, selection: Selection) -> str | None:
@@ -207,7 +214,7 @@ def _dismiss_failures(store: Store, form: Submission) -> None:
 
 
 def _dismiss_all(store: Store, form: Submission) -> str | None:
-    result = _bulk_actions(store, form).dismiss(_listed_as_lost(form))
+    result = _bulk_actions(store, form).dismiss(_found_by_search(form, "lost"))
     return _report(result, "dismiss", f"Dismissed the lost slots of {pluralize(result.changed, 'job')}.")
 
 
@@ -352,14 +359,14 @@ ACTIONS = {
         permissions=RERUN_PERMISSIONS,
         title="Rerun missing work",
         button="Show the plan",
-        confirmation="Plan carried out.",
+        confirmation="Reruns queued.",
     ),
     "rerun_all_missing": Action(
         perform=_repair_all,
         permissions=RERUN_PERMISSIONS,
         title="Rerun missing work",
         button="Show the plan",
-        confirmation="Plan carried out.",
+        confirmation="Reruns queued.",
         page="failures",
         is_bulk=True,
     ),

@@ -17,12 +17,13 @@ from leaselib._util import clock
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import parse_time
-from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Submission
+from leaselib.dashboard._actions import ACTIONS, ActionRejectedError, Redirect, Submission
 from leaselib.dashboard._assets import CONTENT_TYPES, serve_asset
 from leaselib.dashboard._csrf import TokenSigner, is_same_origin
 from leaselib.dashboard._html import join
 from leaselib.dashboard._http import HttpError, Request, Response, parse_int
 from leaselib.dashboard._queries import MAX_PAGES, Queries, Selection, UpcomingSelection
+from leaselib.dashboard._repairs import RepairScope
 from leaselib.dashboard._views.audit import audit_page
 from leaselib.dashboard._views.components import job_url, run_url
 from leaselib.dashboard._views.failures import failures_page
@@ -30,10 +31,10 @@ from leaselib.dashboard._views.forms import Forms, JobForms, confirmation
 from leaselib.dashboard._views.handlers import handlers_page
 from leaselib.dashboard._views.instances import instances_page
 from leaselib.dashboard._views.job import JobRuns, job_page
-from leaselib.dashboard._views.jobs import jobs_page
+from leaselib.dashboard._views.jobs import home_page, jobs_page
 from leaselib.dashboard._views.layout import Page, message_page, render_document
 from leaselib.dashboard._views.preview import preview_page
-from leaselib.dashboard._views.repair import plan_page
+from leaselib.dashboard._views.repair import plan_page, progress_page
 from leaselib.dashboard._views.run import run_page
 from leaselib.dashboard._views.store import store_page
 from leaselib.dashboard._views.upcoming import upcoming_page
@@ -77,6 +78,7 @@ class Dashboard:
             "handlers": self._show_handlers,
             "upcoming": self._show_upcoming,
             "failures": self._show_failures,
+            "repair": self._show_repair,
             "instances": self._show_instances,
             "store": self._show_store,
             "audit": self._show_audit_log,
@@ -134,13 +136,15 @@ class Dashboard:
         return bool(self._authorized_user(request, action, job) if job else self._authorize)
 
     def _show_jobs(self, request: Request, now: datetime) -> Page:
+        forms = self._form_factory(request)(ALL_JOBS)
+        if not any(request.query.get(name, "").strip() for name in ("filter", "q", "page")):
+            return home_page(*self._queries.home(now), now, forms, details=self._details)
         job_filter = request.query.get("filter") or "all"
         if job_filter not in JOB_FILTERS:
             message = f"Unknown filter {job_filter!r:.100}. Use one of {', '.join(JOB_FILTERS)}."
             raise HttpError(HTTPStatus.BAD_REQUEST, message)
         selection = Selection(job_filter, request.query.get("q", "").strip(), _page_number(request))
         listing = self._queries.job_list(selection, now)
-        forms = self._form_factory(request)(ALL_JOBS)
         return jobs_page(listing, now, forms, details=self._details)
 
     def _show_handlers(self, request: Request, now: datetime) -> Page:
@@ -159,11 +163,20 @@ class Dashboard:
         return upcoming_page(selection, page, now)
 
     def _show_failures(self, request: Request, now: datetime) -> Page:
-        report = self._queries.failure_report()
         forms = self._form_factory(request)(ALL_JOBS)
         handler = request.query.get("handler", "")
-        failed_slots = {} if handler else self._queries.failed_slots()
-        return failures_page(report, failed_slots, handler, now, forms, details=self._details)
+        return failures_page(self._queries.failure_overview(), handler, now, forms, details=self._details)
+
+    def _show_repair(self, request: Request, now: datetime) -> Page:
+        scope = RepairScope(*(request.query.get(name, "") for name in ("job", "handler", "q")))
+        if scope.job:
+            self._find_job(scope.job, now)
+        try:
+            report = self._queries.repair_progress(scope)
+        except ConfigurationError as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
+        calls = parse_int(request.query.get("calls", "")) or 0
+        return progress_page(report, scope, calls, self._form_factory(request)(scope.job or ALL_JOBS))
 
     def _show_job(self, request: Request, now: datetime) -> Page:
         job = self._find_job(request.query.get("name", ""), now)
@@ -247,7 +260,8 @@ class Dashboard:
         self._queries = Queries(self._store)  # A cached count would hide what the action has done.
         if isinstance(result, str):
             return self._render(message_page(ACTIONS[action].title, result, job_to_link))
-        return Response(HTTPStatus.SEE_OTHER, headers={"Location": self._url_after(action, job, result)})
+        url = result.url if isinstance(result, Redirect) else self._url_after(action, job, result)
+        return Response(HTTPStatus.SEE_OTHER, headers={"Location": url})
 
     def _show_preview(self, request: Request, submission: Submission) -> Response:
         preview = self._store.preview_reschedule(submission.job, submission.schedule)

@@ -8,34 +8,37 @@ from __future__ import annotations
 import math
 import statistics
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Generic, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
 from leaselib._model.fleet import Fleet
+from leaselib._model.records import JobState
+from leaselib._model.requests import FindJobs
 from leaselib._model.views import AuditEntry, Run
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.display import current_runs
-from leaselib._monitoring.failed_slots import failed_slots_in_code
-from leaselib._monitoring.failures import failure_groups
+from leaselib._monitoring.failed_slots import FailedSlots, failed_slots_in_code, needing_rerun
+from leaselib._monitoring.failures import FailureReport, failure_groups
 from leaselib._monitoring.handlers import handler_summaries
 from leaselib._monitoring.history import History, failed_runs, read_history, reruns_by_slot, runs_at
-from leaselib._monitoring.listing import COUNT_LIMIT, JobCount, JobFilter, JobListing
-from leaselib._monitoring.overview import overview, run_histories
+from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount, JobFilter, JobListing
+from leaselib._monitoring.overview import overview, read_views, run_histories
 from leaselib._monitoring.store_clock import ClockReading, measure_s, read_clock
 from leaselib._monitoring.upcoming import UpcomingPage, upcoming_runs
 from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib._util.validation import check_name, closest_name
+from leaselib.dashboard._home import JOBS_PER_PAGE, Counts, Home, HomeReader
+from leaselib.dashboard._repairs import ProgressReport, RepairScope, read_report
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Finding, Store
 
 T = TypeVar("T")
 
 TIMEOUT_S = 5.0
-JOBS_PER_PAGE = 30
 SPARKLINE_RUNS = 24
 HISTORY_RUNS = 50
 MAX_CACHED_HISTORIES = 3000
@@ -46,6 +49,7 @@ MAX_PAGES = math.ceil(COUNT_LIMIT / JOBS_PER_PAGE)
 MAX_SUGGESTION_NAMES = 1000
 RERUN_SEARCH_RUNS = 200
 """How many of a job's latest runs are searched for reruns."""
+MAX_PROGRESS_AGE_MS = 10_000
 SLOW_QUERY_MS = 250
 SLOW_QUERY_TTL_FACTOR = 20
 """A slow query's result is cached for this multiple of its duration, which limits the load on the store."""
@@ -59,7 +63,8 @@ class Selection(NamedTuple):
     page_number: int = 1
 
     def url(self, page_number: int) -> str:
-        job_filter = "" if self.job_filter == "all" else self.job_filter
+        is_implied = self.job_filter == "all" and (self.search or page_number > 1)  # A bare URL is the first page.
+        job_filter = "" if is_implied else self.job_filter
         return _list_url("./", {"filter": job_filter, "q": self.search}, page_number)
 
 
@@ -88,26 +93,40 @@ class JobList:
     Attributes:
         selection: The selection, with the number of the page that was actually read.
         counts: The number of jobs that pass each filter, regardless of the search.
-        lost_slots: The number of lost slots, if the selection is that of the jobs which have them.
+        fleet: The instances.
         first_overdue: The first of the overdue jobs, regardless of the selection.
+        blocked: The names of the blocked jobs, regardless of the selection.
+        jobs: The jobs on this page.
+        histories: Their recent runs.
+        lost_slots: The number of lost slots, if the selection is that of the jobs which have them.
         page_count: The number of pages, if it is known.
         has_next: Whether another page can be requested.
         incomplete: Whether more jobs may match than the pages show.
-        jobs: The jobs on this page.
-        histories: Their recent runs.
-        fleet: The instances.
     """
 
     selection: Selection
-    counts: dict[JobFilter, JobCount]
-    lost_slots: JobCount | None
+    counts: Counts
+    fleet: Fleet
     first_overdue: JobView | None
-    page_count: int | None
-    has_next: bool
-    incomplete: bool
+    blocked: list[str]
     jobs: list[JobView]
     histories: dict[str, tuple[Run, ...]]
-    fleet: Fleet
+    lost_slots: JobCount | None = None
+    page_count: int | None = None
+    has_next: bool = False
+    incomplete: bool = False
+
+    @property
+    def has_stored_jobs(self) -> bool:
+        return self.counts["all"] != self.counts["code"]
+
+
+class FailureOverview(NamedTuple):
+    """The failed jobs by cause, and where a repair would make a call: the keys of groups, and the jobs in code."""
+
+    report: FailureReport
+    rerunnable: set[str]
+    failed_slots: FailedSlots
 
 
 @dataclass(frozen=True)
@@ -185,13 +204,14 @@ class Queries:
         self._store = store.read_only()
         self.instances = _CachedQuery(lambda: self._store.instances(timeout=TIMEOUT_S), ttl_ms=1000)
         self._listing = _CachedQuery(self._count_jobs, ttl_ms=0)  # Cached only while it is slow.
+        self._home = HomeReader()
         self.handlers = _CachedQuery(lambda: handler_summaries(self._new_listing()), ttl_ms=0)
-        self.failure_report = _CachedQuery(lambda: failure_groups(self._new_listing()), ttl_ms=0)
-        self.failed_slots = _CachedQuery(lambda: failed_slots_in_code(self._new_listing()), ttl_ms=0)
+        self.failure_overview = _CachedQuery(self._read_failures, ttl_ms=0)
         self._findings = _CachedQuery(lambda: self._store.diagnose(timeout=TIMEOUT_S), ttl_ms=30_000)
         self._histories: dict[str, _CachedHistory] = {}
         self._history: _JobQuery[History] = _JobQuery()
         self._failures: _JobQuery[list[Run]] = _JobQuery()
+        self._progress: _JobQuery[ProgressReport] = _JobQuery()
         self._reruns: _JobQuery[dict[datetime, list[Run]]] = _JobQuery()
 
     def now(self) -> datetime:
@@ -258,23 +278,47 @@ class Queries:
         page_count = None if search or count.capped else max(1, math.ceil(count.value / JOBS_PER_PAGE))
         page_number = min(page_number, page_count or MAX_PAGES)
         page = listing.page(job_filter, search, (page_number - 1) * JOBS_PER_PAGE, JOBS_PER_PAGE)
-        jobs = overview(self._store, page.names, self.instances(), now, timeout=TIMEOUT_S)
+        jobs = read_views(self._store, page.names, listing.fleet, now, TIMEOUT_S, with_failed_slots=True)
         if page.truncated and job_filter == "all" and search not in page.names:  # The search may have missed it.
             exact_match = self.job(search, now)
             jobs += [exact_match] if exact_match else []
-        overdue, _ = listing.sample("overdue")
-        return JobList(
+        return replace(
+            self._job_list(listing, counts, jobs, now),
             selection=selection._replace(page_number=page_number),
-            counts=counts,
             lost_slots=listing.count_lost_slots() if job_filter == "lost" else None,
-            first_overdue=self.job(overdue[0].state.job, now) if overdue else None,
             page_count=page_count,
             has_next=page.has_more and page_number < MAX_PAGES,
             incomplete=page.truncated or (page.has_more and page_number == MAX_PAGES),
+        )
+
+    def home(self, now: datetime) -> tuple[JobList, Home]:
+        """Return the jobs that have a row on the first page, and all that it shows."""
+        listing, counts = self._listing()
+        home = self._home.read(listing, counts, now)
+        return self._job_list(listing, counts, home.rows, now), home
+
+    def _job_list(self, listing: JobListing, counts: Counts, jobs: list[JobView], now: datetime) -> JobList:
+        overdue = [job.state.job for job in listing.sample("overdue").jobs[:1]]
+        views = [job for job in jobs if job.name in overdue]
+        views = views or read_views(self._store, overdue, listing.fleet, now, TIMEOUT_S, with_failed_slots=False)
+        return JobList(
+            selection=Selection(),
+            counts=counts,
+            fleet=listing.fleet,
+            first_overdue=next(iter(views), None),
+            blocked=[job.state.job for job in listing.sample("blocked").jobs],
             jobs=jobs,
             histories=self._sparkline_histories(jobs),
-            fleet=listing.fleet,
         )
+
+    def repair_progress(self, scope: RepairScope) -> ProgressReport:
+        """Return a repair's progress. That reads every kept failure, so it is reused while no rerun starts or ends."""
+        listing = self._new_listing()
+        requested = [scope.job] if scope.job else list(listing.candidates([FindJobs("requested")], SAMPLE_LIMIT + 1))
+        states = self._store.job_states(requested[:JOBS_PER_PAGE], 0, TIMEOUT_S).values()
+        requests = [(one.facts.run_requests, len(one.unfinished)) for one in states if isinstance(one, JobState)]
+        fingerprint = len(requested), requests, listing.now_ms // MAX_PROGRESS_AGE_MS
+        return self._progress(scope.url(0), fingerprint, lambda: read_report(listing, scope, requested))
 
     def store_report(self) -> StoreReport:
         latency_s = statistics.median(measure_s(self.now) for _ in range(LATENCY_SAMPLES))
@@ -286,10 +330,23 @@ class Queries:
         recent = run_histories(self._store, [job.name], RERUN_SEARCH_RUNS, timeout=TIMEOUT_S)[job.name]
         return reruns_by_slot([*recent, *failed_runs(self._store, job, recent, TIMEOUT_S)])
 
+    def _read_failures(self) -> FailureOverview:
+        listing = self._new_listing()
+        report = failure_groups(listing)
+        failed_slots = failed_slots_in_code(listing)
+        jobs = {job.state.job: job for job in (*listing.sample("failed").jobs, *listing.sample("code").jobs)}
+        rerunnable = {
+            group.key
+            for group in report.groups
+            if group.queued < len(group.jobs) and any(needing_rerun(listing, (jobs[name] for name in group.jobs)))
+        }
+        to_rerun = set(needing_rerun(listing, (jobs[name] for name in failed_slots)))
+        return FailureOverview(report, rerunnable, {job: failed_slots[job] for job in failed_slots if job in to_rerun})
+
     def _new_listing(self) -> JobListing:
         return JobListing(self._store, self.instances(), TIMEOUT_S)
 
-    def _count_jobs(self) -> tuple[JobListing, dict[JobFilter, JobCount]]:
+    def _count_jobs(self) -> tuple[JobListing, Counts]:
         listing = self._new_listing()
         return listing, listing.counts()
 

@@ -82,13 +82,14 @@ def fetch(app, url="/", form=None, **overrides):
 
 def hidden_fields(markup, action):
     """Return the hidden fields of an action's form."""
-    (form,) = re.findall(rf'<details class="act {action}".*?</form>', markup)
+    (form,) = re.findall(rf'class="(?:act|plan-button) {action}".*?</form>', markup)
     return dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', form))
 
 
 def confirm_plan(app, plan):
-    """Submit the form on a page that shows the plan of a repair."""
-    return fetch(app, "/act", dict(plan.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">')))
+    """Submit the form on a page that shows the plan of a repair, and return the page that follows."""
+    response = fetch(app, "/act", dict(plan.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">')))
+    return fetch(app, "/" + response.headers["Location"]) if response.status == 303 else response
 
 
 def allow_all(environ, action, job):

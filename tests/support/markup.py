@@ -9,7 +9,7 @@ CONTROL_CHARACTERS = "\x1b[2J\u202e\x00\x9b31m"
 EXPECTED_TAGS = (
     "html head meta title link script body a header nav ul li p main footer button time small div h1 h2 span form "
     "label input table caption thead tbody tr th td bdi svg path rect dl dt dd strong section details summary pre ol "
-    "select option samp"
+    "select option samp code"
 )
 
 

@@ -9,9 +9,8 @@ from urllib.parse import urlencode
 
 from leaselib._model.fleet import Fleet
 from leaselib._model.slots import read_schedule
-from leaselib._model.views import Override, Run
+from leaselib._model.views import Instance, Override, Run
 from leaselib._monitoring.display import (
-    format_slot_count,
     format_state,
     is_being_cancelled,
     lease_left_s,
@@ -25,6 +24,8 @@ from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.graphics import badge, progress_bar
 from leaselib.schedules import explain_schedule
 
+ALL_BUSY = "Every worker is busy, so due jobs have to wait. If this lasts, add workers or instances."
+
 
 class Row(NamedTuple):
     """A table row. The key identifies it across refreshes."""
@@ -35,7 +36,7 @@ class Row(NamedTuple):
 
 def heading(title: object, *extras: object, count: str | None = None) -> Html:
     counter = element("span", count, class_="muted") if count else None
-    return element("div", element("h1", title), counter, *extras, class_="heading")
+    return element("div", element("h1", title), counter, *extras, class_="heading", data_key="heading")
 
 
 def empty_state(message: str) -> Html:
@@ -55,14 +56,29 @@ def worker_summary(fleet: Fleet) -> str | None:
     return f"{busy:,} of {pluralize(total, 'worker')} busy" if total else None
 
 
+def has_no_instance(fleet: Fleet, *, has_stored_jobs: bool) -> bool:
+    return not fleet.running and bool(fleet.instances or has_stored_jobs)  # Some custom stores keep no reports.
+
+
+def is_fully_busy(fleet: Fleet) -> bool:
+    busy, total = fleet.workers
+    return busy >= total > 0
+
+
+def hung_jobs_of(instance: Instance) -> list[str]:
+    """Return the jobs that have a hung call on a running instance. Earlier releases name only those with three."""
+    if not instance.alive or instance.report is None:
+        return []
+    return sorted({job for job, _ in instance.report.hung_calls}) or list(instance.hung)
+
+
 def fleet_alerts(fleet: Fleet, *, has_stored_jobs: bool = False) -> list[Html]:
     """Return the problems that concern all jobs."""
     messages = []
-    busy, total = fleet.workers
-    if not fleet.running and (fleet.instances or has_stored_jobs):  # Some custom stores keep no instance reports.
+    if has_no_instance(fleet, has_stored_jobs=has_stored_jobs):
         messages.append("No instance is running, so no job starts. Start the application or a worker.")
-    if busy >= total > 0:
-        messages.append("Every worker is busy, so due jobs have to wait. If this lasts, add workers or instances.")
+    if is_fully_busy(fleet):
+        messages.append(ALL_BUSY)
     return [alert(message, message) for message in messages]
 
 
@@ -198,47 +214,6 @@ def describe_schedule(text: str | None) -> str:
 def live_run(job: JobView, now: datetime) -> Run | None:
     """Return the job's latest run that holds a live lease."""
     return next((run for run in reversed(job.unfinished) if lease_state(run, now) == "live"), None)
-
-
-def job_badges(job: JobView, now: datetime) -> list[Html]:
-    badges = [_main_badge(job, now)]
-    if job.failed and job.unfinished:
-        badges.append(badge("failed", "last run failed"))
-    if job.overdue_since:
-        badges.append(badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}"))
-    obstacles = {"blocked": job.blocked_since, "hung": job.hung_on}
-    badges += [badge("warning", label) for label, applies in obstacles.items() if applies]
-    if job.lost and not job.missed:
-        badges.append(badge("warning", format_slot_count(sum(lost.count for lost in job.lost), "lost slot")))
-    if job.queued_reruns:
-        badges.append(badge("waiting", "rerun queued"))
-    if job.paused:
-        badges.append(badge("paused", "paused" if job.has_own_pause else "handler paused"))
-    if job.rescheduled:
-        badges.append(badge("rescheduled"))
-    if job.definitions_differ:
-        badges.append(badge("warning", "instances disagree"))
-    if job.handler_missing:
-        badges.append(badge("warning", "no instance has this handler"))
-    if job.finished and not job.missed and not job.failed:
-        badges.append(badge("finished"))
-    if job.removed:
-        badges.append(badge("stopped", "removed"))
-    return badges
-
-
-def _main_badge(job: JobView, now: datetime) -> Html:
-    if job.error:
-        return badge("error", "unreadable")
-    if job.unfinished:
-        return run_badge(live_run(job, now) or job.unfinished[-1], now)
-    if job.missed:
-        return badge("failed", "missed")
-    if job.failed and (job.last is None or job.last.status == "success"):  # An older, overlapping run ended last.
-        return badge("failed")
-    if job.last:
-        return run_badge(job.last, now)
-    return badge("waiting", "no runs yet")
 
 
 def run_badge(run: Run, now: datetime) -> Html:

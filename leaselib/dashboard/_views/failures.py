@@ -6,8 +6,9 @@ from datetime import datetime
 
 from leaselib._monitoring.display import UNLISTED_FAILURES, format_failed_count, pluralize
 from leaselib._monitoring.failed_slots import FailedSlots
-from leaselib._monitoring.failures import FailureGroup, FailureReport
+from leaselib._monitoring.failures import FailureGroup
 from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._queries import FailureOverview
 from leaselib.dashboard._views.components import Row, heading, job_link, note, relative_time, table, with_actions
 from leaselib.dashboard._views.forms import Forms, hidden, toolbar
 from leaselib.dashboard._views.layout import Page
@@ -17,15 +18,18 @@ MAX_GROUPS = 100
 MAX_NAMED_JOBS = 3
 
 
-def failures_page(
-    report: FailureReport, failed_slots: FailedSlots, handler: str, now: datetime, forms: Forms, *, details: bool
-) -> Page:
+def failures_page(failures: FailureOverview, handler: str, now: datetime, forms: Forms, *, details: bool) -> Page:
     """Render the groups of one handler, or all. Without `details`, omit the errors."""
+    report = failures.report
+    failed_slots = {} if handler else failures.failed_slots
     groups = [group for group in report.groups if not handler or group.handler == handler]
     total = sum(len(group.jobs) for group in groups)
-    rows = [_row(group, now, forms, details=details) for group in groups[:MAX_GROUPS]]
-    scope = note(f"This covers the failed and lost slots of every job{' of this handler' if handler else ''}.")
-    rerun_all = forms.form("rerun_all_missing", scope, hidden("handler", handler))
+    rows = [
+        _row(group, now, forms if group.key in failures.rerunnable else None, details=details)
+        for group in groups[:MAX_GROUPS]
+    ]
+    needs_rerun = failed_slots or any(group.key in failures.rerunnable for group in groups)
+    rerun_all = forms.plan_button("rerun_all_missing", "Rerun missing work", hidden("handler", handler))
     capped = f"Only the first {report.examined:,} failed jobs were examined. A rerun also covers the others."
     empty = "No job's latest run has failed." if failed_slots else "No failed jobs found."
     content = join(
@@ -33,9 +37,9 @@ def failures_page(
             join("Failures of ", element("bdi", handler)) if handler else "Failures",
             count=f"{'at least ' if report.capped else ''}{pluralize(total, 'job')}",
         ),
-        toolbar(rerun_all) if rows or failed_slots or report.capped else None,
+        toolbar(rerun_all) if needs_rerun or report.capped else None,
         table("Failures", with_actions(COLUMNS, rows), rows, "failures", empty),
-        note(f"Showing the {MAX_GROUPS} most common of {len(groups):,} causes.") if len(groups) > MAX_GROUPS else None,
+        note(f"Showing the {len(rows)} most common of {len(groups):,} causes.") if len(groups) > len(rows) else None,
         note(capped) if report.capped else None,
         _failed_slots(failed_slots, now) if failed_slots else None,
         note(f"{UNLISTED_FAILURES} Its row under Jobs shows them."),
@@ -55,24 +59,18 @@ def _failed_slots(failed_slots: FailedSlots, now: datetime) -> Html:
     )
 
 
-def _row(group: FailureGroup, now: datetime, forms: Forms, *, details: bool) -> Row:
+def _row(group: FailureGroup, now: datetime, forms: Forms | None, *, details: bool) -> Row:
     links = [element("li", job_link(name)) for name in group.jobs[:MAX_NAMED_JOBS]]
     others = len(group.jobs) - len(links)
     more = element("li", f"and {others:,} more", class_="muted") if others else None
     error = element("samp", group.error) if details else "This dashboard hides errors."
     queued = element("small", f"{group.queued:,} queued for a rerun") if group.queued else None
-    scope = note("This covers every job that has failed with this cause.")
+    scope = hidden("handler", group.handler or ""), hidden("cause", group.key)
     cells = [
         join(error, element("ul", *links, more, class_="slots")),
         element("span", "in code", class_="muted") if group.handler is None else element("bdi", group.handler),
         join(f"{len(group.jobs):,}", queued),
         relative_time(group.latest, now),
-        forms.form(
-            "rerun_all_missing",
-            scope,
-            hidden("handler", group.handler or ""),
-            hidden("cause", group.key),
-            title="Rerun all",
-        ),
+        forms and forms.plan_button("rerun_all_missing", "Rerun all", *scope),
     ]
     return Row(group.key, cells)

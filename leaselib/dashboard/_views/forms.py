@@ -28,6 +28,8 @@ RESET_HINT = "Leave empty to use the schedule in code."
 NO_REPAIR_NOTE = "This is an extra run. It repairs no failed or lost slot, so rerun those instead."
 REPETITION_NOTE = "This slot is not listed as failed. If its work has been done, a rerun repeats it."
 DISMISS_NOTE = "The slots do not run, and are no longer listed. Reruns that are already queued still run."
+PURGE_NOTE = "This deletes the finished runs with their errors and logs. It cannot be undone."
+DELETE_NOTE = "The job will not run again, and its missing work is no longer listed. This cannot be undone."
 EXTRA_RUN_NOTE = "This is an extra run: the one-off will still run at its time. To run it only once, use “Move to now”."
 
 
@@ -47,21 +49,22 @@ class Forms:
         return element("details", summary, form, class_=f"act {name}", name="action", data_key=name)
 
     def bare_form(self, name: str, *fields: Html | None, reason: str = "", button: Html | None = None) -> Html | None:
+        why = element("input", name="why", value=reason or None, maxlength=MAX_REASON_LENGTH, autocomplete="off")
+        label = _labelled("Reason for the audit log (optional)", why)
+        return self.post(name, *fields, label, button or element("button", ACTIONS[name].button))
+
+    def plan_button(self, name: str, title: str, *fields: Html | None) -> Html | None:
+        """Return a button that shows the plan of a repair. One click suffices, because that changes nothing."""
+        form = self.post(name, *fields, element("button", title))
+        return form and element("div", form, class_=f"plan-button {name}", data_key=name)
+
+    def post(self, name: str, *content: Html | None) -> Html | None:
+        """Return a form with nothing but its content, if the action is permitted."""
         token = self.token_for(name)
         if token is None:
             return None
-        why = element("input", name="why", value=reason or None, maxlength=MAX_REASON_LENGTH, autocomplete="off")
-        return element(
-            "form",
-            hidden("act", name),
-            hidden("job", self.target),
-            hidden("token", token),
-            *fields,
-            _labelled("Reason for the audit log (optional)", why),
-            button or element("button", ACTIONS[name].button),
-            method="post",
-            action="act",
-        )
+        identity = hidden("act", name), hidden("job", self.target), hidden("token", token)
+        return element("form", *identity, *content, method="post", action="act")
 
 
 @dataclass(frozen=True)
@@ -75,7 +78,7 @@ class JobForms(Forms):
         job = self.job
         resume = self.form("resume") if job.has_own_pause else None
         if job.removed:
-            return toolbar(resume, self.form("purge"))
+            return toolbar(resume, self.form("purge", note(PURGE_NOTE)))
         preview = element("button", "Preview the next runs", name="preview", value="1")
         dismissal = note(DISMISS_NOTE)
         return toolbar(
@@ -84,8 +87,8 @@ class JobForms(Forms):
             self.form("dismiss", dismissal) if job.lost else None,
             resume if job.has_own_pause else self.form("pause", duration_field()),
             self.form("reschedule", _schedule_field(job), button=preview),
-            self.form("purge"),
-            None if job.handler is None else self.form("delete"),
+            self.form("purge", note(PURGE_NOTE)),
+            None if job.handler is None else self.form("delete", note(DELETE_NOTE)),
         )
 
     def _run_forms(self) -> list[Html | None]:
@@ -94,12 +97,14 @@ class JobForms(Forms):
         if job.waiting_one_off:
             return [self.form("run", note(EXTRA_RUN_NOTE)), self._move_form()]
         missing = [*job.failed_slots, *(lost.last for lost in job.lost)]
-        if missing and (job.covers_missed or _is_one_off(job)):
+        if missing and job.needs_rerun and (job.covers_missed or _is_one_off(job)):
             # A page that is out of date must not repeat a slot that has been repaired since.
             fields = hidden("slot", to_ms(max(missing))), hidden("if_needed", 1)
             button = element("button", "Start 1 run")
             return [self.form("rerun", *fields, title="Rerun (1 run)", button=button) or self.form("run")]
-        return [self.form("run", note(NO_REPAIR_NOTE)), self.form("rerun_missing")] if missing else [self.form("run")]
+        if not job.needs_rerun:
+            return [self.form("run")]
+        return [self.plan_button("rerun_missing", "Rerun missing work"), self.form("run", note(NO_REPAIR_NOTE))]
 
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""

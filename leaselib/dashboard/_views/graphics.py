@@ -37,6 +37,7 @@ ICON_PATHS = {
     "ok": _CHECK_MARK,
     "warning": _TRIANGLE,
     "error": _CROSS,
+    "hung": _TRIANGLE,
 }
 FAILOVER_PATHS = {"expired": _CROSS, "handed-over": _ARROW}
 LOGO_PATH = "M4 12a8 8 0 0 1 14.5-4.7M20 12a8 8 0 0 1-14.5 4.7M18.7 3v4.5h-4.5M5.3 21v-4.5h4.5"
@@ -66,6 +67,13 @@ def _icon(path: str, **attributes: object) -> Html:
 def badge(state: str, label: str | None = None) -> Html:
     """Show a state's icon with a label, which defaults to the state's name."""
     return element("span", _icon(ICON_PATHS[state]), label or state, class_=f"badge {state}")
+
+
+def banner(level: str, line: object, notes: Sequence[object], *extras: object) -> Html:
+    """Show one prominent line with the icon of its level, followed by further sentences."""
+    text = element("div", element("p", line, class_="line"), *(element("p", one) for one in notes))
+    icon = _icon(ICON_PATHS[level], class_="icon")
+    return element("section", icon, text, *extras, class_=f"banner {level}", aria_label="Status", data_key="banner")
 
 
 def failover_mark(outcome: str, x: str | None = None, y: int | None = None) -> Html:

@@ -15,6 +15,7 @@ from leaselib.dashboard._views.components import (
     Row,
     fleet_alerts,
     heading,
+    hung_jobs_of,
     pager,
     relative_time,
     runner_name,
@@ -22,6 +23,7 @@ from leaselib.dashboard._views.components import (
     worker_summary,
 )
 from leaselib.dashboard._views.layout import Page
+from leaselib.dashboard._views.status import enumeration
 
 COLUMNS = ("Name", "State", "Started", "Last seen", "Workers", "Jobs", "Version")
 
@@ -52,7 +54,7 @@ def _row(instance: Instance, newest: Instance, now: datetime) -> Row:
         warning = element("small", "Job definitions differ from the newest instance.")
     cells = [
         runner_name(instance.name),
-        graphics.badge("ok", "up") if instance.alive else graphics.badge("stopped", "down"),
+        _state(instance),
         relative_time(instance.since, now),
         relative_time(instance.seen, now),
         _workers(instance),
@@ -62,13 +64,19 @@ def _row(instance: Instance, newest: Instance, now: datetime) -> Row:
     return Row(key=f"{format_iso(instance.since)} {instance.name}", cells=cells)
 
 
+def _state(instance: Instance) -> Html:
+    if hung := hung_jobs_of(instance):
+        jobs = enumeration([element("bdi", job) for job in hung])
+        return join(graphics.badge("hung", "needs a restart"), element("small", "Hung: ", jobs))
+    return graphics.badge("ok", "up") if instance.alive else graphics.badge("stopped", "down")
+
+
 def _workers(instance: Instance) -> Html:
     busy = instance.busy_workers
     if not instance.alive or busy is None:
         return join(instance.workers)
     label = f"{busy:,} of {instance.workers:,} busy"
-    hung = element("small", "Hung: ", element("bdi", ", ".join(instance.hung))) if instance.hung else None
-    return join(graphics.badge("warning", label) if busy >= instance.workers else label, hung)
+    return graphics.badge("warning", label) if busy >= instance.workers else join(label)
 
 
 def _handlers(names: Sequence[str]) -> Html | None:

@@ -26,6 +26,7 @@ from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_duration, format_iso
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import SPARKLINE_RUNS
+from leaselib.dashboard._status import Status, status_of
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     alert,
@@ -35,7 +36,6 @@ from leaselib.dashboard._views.components import (
     filter_bar,
     filter_link,
     heading,
-    job_badges,
     job_url,
     overdue_cause,
     progress_report,
@@ -49,6 +49,7 @@ from leaselib.dashboard._views.components import (
 from leaselib.dashboard._views.forms import JobForms
 from leaselib.dashboard._views.history import run_history
 from leaselib.dashboard._views.layout import Page
+from leaselib.dashboard._views.status import hang_advice, status_badge
 
 UPCOMING_SLOTS = 3
 MAX_NAMED_INSTANCES = 5
@@ -66,7 +67,7 @@ def job_page(job: JobView, history: JobRuns, now: datetime, forms: JobForms, *, 
     """Render a job. Without `details`, omit errors, results, checkpoints, progress texts and arguments."""
     active = [active_run(run, job.progress.get(run.slot), now, forms, details=details) for run in job.unfinished]
     content = join(
-        heading(element("bdi", job.name), *job_badges(job, now)),
+        heading(element("bdi", job.name), *_badges(job, now)),
         *_alerts(job, now, details=details),
         element("section", *active, aria_label="Active runs", data_key="active") if active else None,
         definition_list(_summary(job, history, now, details=details)),
@@ -75,6 +76,13 @@ def job_page(job: JobView, history: JobRuns, now: datetime, forms: JobForms, *, 
         _history(job, history, now, forms, details=details),
     )
     return Page(title=job.name, tab="./", content=content)
+
+
+def _badges(job: JobView, now: datetime) -> Iterator[Html]:
+    """Yield the job's state, and a pause that it hides."""
+    yield status_badge(job, now)
+    if job.paused and status_of(job, now) is not Status.PAUSED:
+        yield graphics.badge("paused", "paused" if job.has_own_pause else "handler paused")
 
 
 def _alerts(job: JobView, now: datetime, *, details: bool) -> Iterator[Html]:
@@ -93,6 +101,8 @@ def _alerts(job: JobView, now: datetime, *, details: bool) -> Iterator[Html]:
             relative_time(job.blocked_since, now),
             ". If the run hangs, cancel it or restart its instance, and set max_runtime.",
         )
+    if job.hung_calls_on:
+        yield alert("hung-call", hang_advice(job.hung_calls_on, may_repeat=bool(job.unfinished)))
     if job.hung_on:
         where = element("bdi", ", ".join(job.hung_on))
         yield alert("hung", "This job does not start on ", where, ", because too many of its calls are hung there.")
@@ -176,7 +186,8 @@ def _missing_runs(job: JobView, now: datetime, *, details: bool) -> Iterator[tup
         cause = overdue_cause(job, details=details)
         yield "Overdue", join("The run due ", relative_time(job.overdue, now), " did not start. ", cause)
     if has_earlier_failures(job):
-        yield "Failed slots", f"{describe_failed_slots(job.failed_slots)}. Dismiss any whose work is no longer needed."
+        slots = describe_failed_slots(job.failed_slots, needs_rerun=job.needs_rerun)
+        yield "Failed slots", f"{slots}. Dismiss any whose work is no longer needed."
     if job.missed and job.skipped:
         yield "Missed", join("The run due ", relative_time(job.skipped.slot, now), " did not start within its limit.")
     elif job.lost:

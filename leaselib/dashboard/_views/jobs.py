@@ -1,28 +1,27 @@
-"""The list of jobs, with its counts, filters and search."""
+"""The first page, and the list of jobs with its filters and search."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
 from datetime import datetime
 
-from leaselib._model.views import Run
-from leaselib._monitoring.display import describe_failed_slots, has_earlier_failures
 from leaselib._monitoring.listing import JobFilter
 from leaselib._monitoring.views import JobView
+from leaselib._util.formatting import format_duration
+from leaselib.dashboard._home import Home
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._queries import JobList, Selection
+from leaselib.dashboard._status import Status, status_of
 from leaselib.dashboard._views import graphics
 from leaselib.dashboard._views.components import (
     Row,
+    absolute_time,
     alert,
     describe_schedule,
     filter_bar,
     filter_link,
     fleet_alerts,
     heading,
-    job_badges,
     job_link,
-    job_url,
     live_run,
     note,
     overdue_cause,
@@ -35,25 +34,48 @@ from leaselib.dashboard._views.components import (
     worker_summary,
 )
 from leaselib.dashboard._views.forms import DISMISS_NOTE, Forms, hidden, toolbar
+from leaselib.dashboard._views.headline import headline
 from leaselib.dashboard._views.layout import Page
+from leaselib.dashboard._views.one_offs import one_off_summary
+from leaselib.dashboard._views.status import status_cell
 
-COLUMNS = ("Job", "State", "Next run", "Recent runs", "Success rate", "Runner")
+COLUMNS = ("Job", "State", "Last run", "Next run", "Recent runs", "Success rate")
 
-FILTER_CLASSES = {"failed": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue", "hung": "overdue"}
-"""How each filter that finds trouble is highlighted."""
+FILTER_CLASSES = {"failed": "failed", "hung": "failed", "overdue": "overdue", "lost": "overdue", "blocked": "overdue"}
+"""How each filter that finds a problem is highlighted."""
 FILTER_LABELS = {"lost": "With lost slots", "code": "In code"}
 FILTER_SUBJECTS = {"all": "jobs", "lost": "jobs with lost slots", "code": "jobs in code"}
+PERMANENT_FILTERS = ("all", "running")
+"""The filters that are shown without a match. The others would move whenever a run starts or ends."""
+
+
+def home_page(listing: JobList, home: Home, now: datetime, forms: Forms, *, details: bool) -> Page:
+    """Render the headline, the recurring jobs with their problems first, and a summary of the other jobs."""
+    jobs = sorted(home.rows, key=lambda job: min(status_of(job, now), Status.CANCELLING))
+    rows = [_row(job, listing, now, details=details) for job in jobs]
+    summary = one_off_summary(home, now, forms, details=details)
+    total = listing.counts["all"]
+    show_all = element("p", element("a", f"List all {total.of('job')}", href=Selection().url(1)), class_="muted")
+    content = join(
+        headline(listing, home, now, forms, details=details) if total.value else join(*fleet_alerts(listing.fleet)),
+        heading("Jobs", _search_form(listing.selection), count=worker_summary(listing.fleet)),
+        _filters(listing, selected=None),
+        table("Jobs", COLUMNS, rows, "jobs", _empty_message(listing.selection)) if rows or not total.value else None,
+        summary,
+        show_all if total.value > len(rows) else None,
+    )
+    return Page(title="Jobs", tab="./", content=content)
 
 
 def jobs_page(listing: JobList, now: datetime, forms: Forms, *, details: bool) -> Page:
     selection = listing.selection
-    rows = [_row(job, listing.histories.get(job.name, ()), now, details=details) for job in listing.jobs]
+    rows = [_row(job, listing, now, details=details) for job in listing.jobs]
     notice = "Only some of the jobs were examined. Search for a job's full name under All to find it."
     content = join(
         heading("Jobs", _search_form(selection), count=worker_summary(listing.fleet)),
-        *fleet_alerts(listing.fleet, has_stored_jobs=listing.counts["all"] != listing.counts["code"]),
+        *fleet_alerts(listing.fleet, has_stored_jobs=listing.has_stored_jobs),
         _overdue_alert(listing, details=details),
-        filter_bar("Job filters", [_filter_link(listing, job_filter) for job_filter in listing.counts]),
+        _filters(listing, selected=selection.job_filter),
         _lost_slot_actions(listing, forms) if rows else None,
         table("Jobs", COLUMNS, rows, "jobs", _empty_message(selection)),
         note(notice) if listing.incomplete else None,
@@ -76,13 +98,14 @@ def _lost_slot_actions(listing: JobList, forms: Forms) -> Html | None:
         return None
     search = listing.selection.search
     jobs = f"every job whose name contains “{search}”" if search else "every job"
-    scope = join(note(f"This covers {jobs}, on all pages."), hidden("q", search))
-    total = f"{listing.lost_slots.of('lost slot')} in total. Rerun or dismiss them."
+    scope = hidden("q", search)
+    plan = forms.plan_button("rerun_all_missing", "Rerun missing work", scope, hidden("lost", 1))
+    may_need_rerun = listing.has_next or listing.selection.page_number > 1
     return join(
-        element("p", total, data_key="lost"),
+        element("p", f"{listing.lost_slots.of('lost slot')} in total.", data_key="lost"),
         toolbar(
-            forms.form("rerun_all_missing", scope, hidden("lost", 1)),
-            forms.form("dismiss_all", scope, note(DISMISS_NOTE)),
+            plan if may_need_rerun or any(job.needs_rerun for job in listing.jobs) else None,
+            forms.form("dismiss_all", note(f"This covers {jobs}, on all pages."), scope, note(DISMISS_NOTE)),
         ),
     )
 
@@ -98,15 +121,20 @@ def _empty_message(selection: Selection) -> str:
     return f"No {subject}."
 
 
-def _filter_link(listing: JobList, job_filter: JobFilter) -> Html:
-    count = listing.counts[job_filter]
-    return filter_link(
-        FILTER_LABELS.get(job_filter, job_filter.capitalize()),
-        count,
-        Selection(job_filter, listing.selection.search).url(1),
-        selected=job_filter == listing.selection.job_filter,
-        css_class=FILTER_CLASSES.get(job_filter) if count.value else None,
-    )
+def _filters(listing: JobList, selected: JobFilter | None) -> Html:
+    links = [filter_link("Overview", None, "./", selected=selected is None)]
+    for job_filter, count in listing.counts.items():
+        is_redundant = job_filter == "code" and not listing.has_stored_jobs
+        if (count.value and not is_redundant) or job_filter in (*PERMANENT_FILTERS, selected):
+            link = filter_link(
+                FILTER_LABELS.get(job_filter, job_filter.capitalize()),
+                count,
+                Selection(job_filter, listing.selection.search).url(1),
+                selected=job_filter == selected,
+                css_class=FILTER_CLASSES.get(job_filter) if count.value else "unmatched",
+            )
+            links.append(link)
+    return filter_bar("Job filters", links)
 
 
 def _search_form(selection: Selection) -> Html:
@@ -123,29 +151,27 @@ def _search_form(selection: Selection) -> Html:
     )
 
 
-def _row(job: JobView, history: Sequence[Run], now: datetime, *, details: bool) -> Row:
-    latest = live_run(job, now) or job.last
+def _row(job: JobView, listing: JobList, now: datetime, *, details: bool) -> Row:
     handler = None if job.handler is None else join("; handler ", element("bdi", job.handler))
+    rescheduled = "; rescheduled" if job.rescheduled else None
     cells = [
-        join(job_link(job.name), element("small", describe_schedule(job.schedule), handler)),
-        join(*job_badges(job, now), *_trouble(job, details=details)),
+        join(job_link(job.name), element("small", describe_schedule(job.schedule), rescheduled, handler)),
+        status_cell(job, now, details=details),
+        _last_run(job, now),
         _next_run(job, now),
-        graphics.sparkline(history, now),
+        graphics.sparkline(listing.histories.get(job.name, ()), now),
         success_rate(job),
-        runner_name(latest.runner) if latest else None,
     ]
     return Row(key=job.name, cells=cells)
 
 
-def _trouble(job: JobView, *, details: bool) -> Iterator[Html]:
-    if details and job.last_error:
-        yield element("small", element("bdi", job.last_error))
-    if job.failed and job.failures and not job.missed:
-        yield element("small", element("a", "View the failure", href=run_url(job.name, job.failures[0])))
-    if has_earlier_failures(job):
-        yield element("small", element("a", describe_failed_slots(job.failed_slots), href=job_url(job.name)))
-    if cause := overdue_cause(job, details=details):
-        yield element("small", cause)
+def _last_run(job: JobView, now: datetime) -> Html:
+    run = live_run(job, now) or job.last
+    if run is None:
+        return element("span", "no runs yet", class_="muted")
+    age = format_duration(max(0, (now - run.started_at).total_seconds()))  # The time was read before the job.
+    where = element("small", absolute_time("span", run.started_at, now), " on ", runner_name(run.runner))
+    return join(element("a", f"{age} ago", href=run_url(run.job, run.slot), class_="run-link"), where)
 
 
 def _next_run(job: JobView, now: datetime) -> str | None:
@@ -155,6 +181,4 @@ def _next_run(job: JobView, now: datetime) -> str | None:
         return None
     if job.paused:
         return "when resumed"
-    if not job.has_instance:
-        return "no running instance"
     return None

@@ -24,11 +24,12 @@ TABS = {
 
 @dataclass(frozen=True)
 class Page:
-    """A page's title and main content, and the key in `TABS` to highlight."""
+    """A page's title and main content, and the key in `TABS` to highlight. A final page does not refresh."""
 
     title: str
     content: Html
     tab: str | None = None
+    is_final: bool = False
 
 
 def message_page(title: str, message: str, job: str | None = None) -> Page:
@@ -42,7 +43,7 @@ def render_document(page: Page, store_label: str, now: datetime | None) -> Html:
         element("a", "Skip to content", class_="skip-link", href="#page"),
         _header(page.tab, store_label),
         element("p", id="refresh-error", role="status"),
-        element("main", page.content, id="page", tabindex="-1"),
+        element("main", page.content, id="page", tabindex="-1", data_final=page.is_final),
         _footer(now),
     )
     return join(Html("<!doctype html>\n"), element("html", _head(page.title), body, lang="en"))

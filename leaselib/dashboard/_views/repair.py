@@ -1,54 +1,119 @@
-"""The page on which an operator checks the plan of a repair before carrying it out."""
+"""The two pages of a repair: its plan, which an operator confirms, and its progress."""
 
 from __future__ import annotations
 
 from datetime import datetime
 
 from leaselib._monitoring.display import pluralize
-from leaselib._monitoring.repair_report import NOTHING_MISSING, PlanRow, plan_footnotes, plan_rows
+from leaselib._monitoring.repair_report import NOTHING_MISSING, PlanRow, describe_progress, plan_footnotes, plan_rows
 from leaselib._operations.repair.plan import RepairPlan
-from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS
-from leaselib.dashboard._actions import REPAIR_SCOPE_FIELDS, REPAIR_WAIT_S, Submission
+from leaselib.dashboard._actions import REPAIR_SCOPE_FIELDS, Submission
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import Row, absolute_time, alert, heading, job_link, note, table
+from leaselib.dashboard._repairs import ProgressReport, RepairScope
+from leaselib.dashboard._views import graphics
+from leaselib.dashboard._views.components import (
+    Row,
+    absolute_time,
+    alert,
+    heading,
+    job_link,
+    job_url,
+    note,
+    table,
+)
 from leaselib.dashboard._views.forms import Forms, hidden
 from leaselib.dashboard._views.layout import Page
+from leaselib.stores import ALL_JOBS
 
-COLUMNS = ("Job", "Calls", "Missing", "Slots", "Why")
-WAIT_NOTE = (
-    f"This page follows the repair for {REPAIR_WAIT_S:g} seconds, and then only queues up to {MAX_QUEUED_RERUNS} more "
-    "calls of each job. The command rerun --missing follows it to the end."
-)
+COLUMNS = ("Job", "Calls", "Missing", "Slots")
+CONTINUATION_REASON = "continues an earlier repair"
+LARGE_STORE = "This store is too large to search here. The command rerun --missing may find more."
 
 
 def plan_page(plan: RepairPlan, submission: Submission, now: datetime, forms: Forms) -> Page:
     """Render a plan. Its form submits the plan's digest, so that no other plan is carried out."""
     rows = plan_rows(plan)
+    lines = [_row(row, now) for row in rows]
+    job = "" if submission.job == ALL_JOBS else submission.job
     unreadable = f"The plan leaves out {pluralize(plan.errors.count, 'job')} that could not be read."
     content = join(
-        heading("Rerun missing work"),
+        heading("Repair plan", count="Nothing has been changed yet."),
         alert("changed", "The plan has changed. Check it again.") if "plan" in submission.fields else None,
         alert("errors", unreadable) if plan.errors.count else None,
-        table("Plan", COLUMNS, [_row(row, now) for row in rows], "plan", NOTHING_MISSING),
-        *map(note, plan_footnotes(rows)),
-        _confirmation(plan, submission, forms) if plan.changes_anything else None,
-        element("p", "Nothing has been changed yet."),
+        table(
+            "Plan",
+            [*COLUMNS, "Note"] if any(line.cells[-1] for line in lines) else COLUMNS,
+            lines,
+            "plan",
+            NOTHING_MISSING,
+        ),
+        note(LARGE_STORE) if plan.selection.names is not None and not job else None,
+        _confirmation(plan, rows, submission, forms) if plan.changes_anything else None,
+        _explanation(rows),
+        _back_link(job),
     )
-    return Page(title="Rerun missing work", content=content)
+    return Page(title="Repair plan", tab="./", content=content)
 
 
 def _row(row: PlanRow, now: datetime) -> Row:
     name = element("bdi", row.label) if row.job is None else job_link(row.job)
     times = [absolute_time("span", slot, now) for slot in row.period]
     period = join(times[0], " to ", times[1]) if len(times) > 1 else join(*times)
-    return Row(row.label, [name, row.calls_text, row.missing_text, period, " ".join(row.notes)])
+    is_obvious = row.calls and row.rule in ("each-slot", "one-off")  # The first note says "one call each".
+    notes = row.notes[1:] if is_obvious else row.notes
+    return Row(row.label, [name, element("strong", row.calls_text), row.missing_text, period, " ".join(notes)])
 
 
-def _confirmation(plan: RepairPlan, submission: Submission, forms: Forms) -> Html:
+def _explanation(rows: list[PlanRow]) -> Html | None:
+    sentences = plan_footnotes(rows)
+    if not sentences:
+        return None
+    return element("details", element("summary", "How the calls are counted"), *map(note, sentences), class_="more")
+
+
+def _confirmation(plan: RepairPlan, rows: list[PlanRow], submission: Submission, forms: Forms) -> Html:
     fields = submission.fields
-    scope = [hidden(name, fields[name]) for name in REPAIR_SCOPE_FIELDS if name in fields]
-    button = element("button", "Carry out this plan")
-    form = forms.bare_form(
-        fields["act"], *scope, hidden("plan", plan.digest), note(WAIT_NOTE), reason=submission.reason, button=button
-    )
+    calls = sum(row.calls for row in rows)
+    count = f"{calls:,}+ calls" if any(row.calls_text.endswith("+") for row in rows) else pluralize(calls, "call")
+    button = element("button", f"Start the repair ({count})" if calls else "Dismiss these slots")
+    content = [hidden(name, fields[name]) for name in REPAIR_SCOPE_FIELDS if name in fields]
+    content.append(hidden("plan", plan.digest))
+    if submission.reason:  # The user has given a reason already.
+        form = forms.post(fields["act"], *content, hidden("why", submission.reason), button)
+    else:
+        form = forms.bare_form(fields["act"], *content, button=button)
     return element("div", form, class_="act confirm")
+
+
+def progress_page(report: ProgressReport, scope: RepairScope, calls: int, forms: Forms) -> Page:
+    """Render the progress of a repair that has queued `calls`, if that is known."""
+    progress = report.progress
+    active = progress.queued + progress.running
+    notes: list[object] = [*describe_progress(progress)]
+    if not progress.is_finished:
+        level, line = "running", "The repair is in progress"
+        if calls >= active and not report.capped:
+            text = f"{calls - active:,} of {pluralize(calls, 'call')} ended"
+            notes.insert(0, element("span", graphics.progress_bar(1 - active / calls), text, class_="progress"))
+    elif progress.unqueued or progress.errors.count:
+        level, line = "warning", "Some work is still missing"
+    else:
+        level, line, notes = "ok", "The repair has finished", ["Nothing here needs a rerun any more."]
+    if report.capped:
+        notes.append("More jobs have queued reruns than this page counts.")
+    content = join(
+        heading(join("Repair of ", job_link(scope.job)) if scope.job else "Repair"),
+        graphics.banner(level, line, notes, _continuation(scope, forms) if progress.unqueued else None),
+        _back_link(scope.job),
+    )
+    return Page(title="Repair", tab="./", content=content, is_final=progress.is_finished)
+
+
+def _continuation(scope: RepairScope, forms: Forms) -> Html | None:
+    fields = hidden("handler", scope.handler), hidden("q", scope.search), hidden("why", CONTINUATION_REASON)
+    return forms.plan_button("rerun_missing" if scope.job else "rerun_all_missing", "Continue the repair", *fields)
+
+
+def _back_link(job: str) -> Html:
+    label, url = ("Back to the job", job_url(job)) if job else ("Back to the overview", "./")
+    return element("p", element("a", label, href=url), data_key="back")

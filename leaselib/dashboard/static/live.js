@@ -119,7 +119,8 @@ async function refresh() {
 async function poll({ force = false } = {}) {
   clearTimeout(refreshTimer);
   const startedAt = performance.now();
-  if (force || !(paused || document.hidden)) await refresh();
+  const isFinal = document.getElementById("page").hasAttribute("data-final");
+  if (force || !(paused || isFinal || document.hidden)) await refresh();
   // Back off after a slow response: a hanging store or a long search blocks one of the application's workers.
   const elapsedMs = performance.now() - startedAt;
   const backoffMs = Math.min(BACKOFF_FACTOR * elapsedMs, MAX_BACKOFF_MS);

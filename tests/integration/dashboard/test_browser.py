@@ -1,15 +1,18 @@
 """The dashboard in Chromium: automatic refresh, forms and accessibility."""
 
+import re
+import threading
 from datetime import datetime, timedelta, timezone
 from importlib import resources
 
 import pytest
 
-from leaselib import At, Every, overview
+from leaselib import At, Every, Scheduler, overview
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._actions import ACTIONS
 from tests.support.browser import DESKTOP, PHONE, expect, launch_browser, open_page, serve_dashboard
 from tests.support.dashboard import allow_all
+from tests.support.fast_polling import override_timing
 from tests.support.instance_info import report_progress
 from tests.support.job_records import HOUR, START, Records
 
@@ -37,8 +40,9 @@ def url(store):
 
 
 def submit(page, action, *, hours=None, **fields):
-    form = page.locator(f"details.{action}").first
-    form.locator("summary").click()
+    form = page.locator(f".act.{action}, .plan-button.{action}").first
+    if "missing" not in action:  # The plan of a repair opens with one click.
+        form.locator("summary").click()
     if hours is not None:
         form.locator("[name=hours]").select_option(hours)
     for name, value in fields.items():
@@ -211,6 +215,7 @@ def test_pages_pass_accessibility_audit_and_fit_viewport(page, store, url, color
         store.add_run("sync", status, error, checkpoint="[1, 2]")
     report_progress(store, "sync", store.add_run("sync", "running").slot, 1, 2, "W" * 200)
     store.add_instance({"sync": "every 30 d"})
+    store.add_current_instance("W" * 100, hung_calls=(("sync", 0),))
     store.pause("sync", reason="the supplier is down")
     page.emulate_media(color_scheme=color_scheme)
     page.set_viewport_size(viewport)
@@ -218,7 +223,18 @@ def test_pages_pass_accessibility_audit_and_fit_viewport(page, store, url, color
     store.add_failed_one_off("receipt", "W" * 300)
     store.pause(handler="remind", reason="W" * 100)
     Records(store).lose("sync", store.now())
-    lists = ("", "handlers", "upcoming", "upcoming?handler=remind", "failures", "instances", "store", "audit")
+    lists = (
+        "",
+        "?filter=all",
+        "repair",
+        "handlers",
+        "upcoming",
+        "upcoming?handler=remind",
+        "failures",
+        "instances",
+        "store",
+        "audit",
+    )
     for route in (*lists, "nothing", "job?name=digest", "job?name=sync"):
         page.goto(url + route)
         assert_accessible(page)
@@ -235,7 +251,7 @@ def test_failure_can_be_found_understood_and_rerun(page, failed_store, color_sch
     with serve_dashboard(failed_store, allow_all) as url:
         page.goto(url)
         page.get_by_role("link", name="Failed 1").click()
-        page.get_by_role("link", name="View the failure").click()
+        page.get_by_role("link", name="billing failed").click()
         expect(page.locator("[data-key=Traceback]")).to_contain_text("in price_of")
         expect(page.get_by_role("table", name="Logs")).to_contain_text("Charging Ann")
         original_url = page.url
@@ -247,7 +263,7 @@ def test_failure_can_be_found_understood_and_rerun(page, failed_store, color_sch
         expect(page.locator("dl")).to_contain_text("Reruns")
         assert_accessible(page)
         page.goto(url)
-        expect(page.get_by_role("link", name="Failed 0")).to_be_visible()
+        expect(page.get_by_role("link", name="Failed")).to_have_count(0)
 
 
 def test_charts_stay_in_their_column_beside_long_errors(page, store, url):
@@ -282,8 +298,8 @@ def test_filters_update_live_and_survive_a_search(page, store, url):
 def test_time_zone_choice_survives_refresh_and_navigation(browser, store, url):
     store.put_job("remind", "remind", At(datetime(2090, 1, 31, 20, 0, tzinfo=timezone.utc)))
     with open_page(browser, timezone_id="Asia/Tokyo") as page:
-        page.goto(url)
-        next_run = page.locator("main time small").first
+        page.goto(f"{url}?filter=all")
+        next_run = page.locator("[data-key=remind] time small")
         expect(next_run).to_have_text("2090-01-31 20:00:00 UTC")
         page.get_by_label("Time zone").select_option(label="Local (Asia/Tokyo)")
         expect(next_run).to_have_text("2090-02-01 05:00:00 GMT+9")
@@ -295,7 +311,7 @@ def test_time_zone_choice_survives_refresh_and_navigation(browser, store, url):
         page.get_by_label("Time zone").select_option("utc")
         expect(page.locator("body")).not_to_contain_text("GMT+9")
     with open_page(browser, timezone_id="Asia/Tokyo", java_script_enabled=False) as page:
-        page.goto(url)
+        page.goto(f"{url}?q=remind")
         expect(page.locator("main time small").first).to_have_text("2090-01-31 20:00:00 UTC")
         expect(page.get_by_label("Time zone")).to_be_hidden()
 
@@ -348,7 +364,7 @@ def test_job_can_be_paused_by_keyboard(page, store, url):
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     page.keyboard.press("Enter")
-    for _ in range(12):  # The search field, its button and nine filters come before the first job.
+    for _ in range(6):  # The search field, its button and three filters come before the first job.
         page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="sync")).to_be_focused()
     page.keyboard.press("Enter")
@@ -373,7 +389,7 @@ def test_handler_is_paused_and_its_failures_are_rerun_by_cause(page, store, url)
     expect(page.get_by_role("row", name="remind (5 jobs)")).to_contain_text("5 failed")
     assert not any(job.queued_reruns for job in overview(store))
     assert_accessible(page)
-    page.get_by_role("button", name="Carry out this plan").click()
+    page.get_by_role("button", name="Start the repair").click()
     expect(page.get_by_role("main")).to_contain_text("wait for an instance")
     page.goto(f"{url}failures")
     expect(row).to_contain_text("5 queued for a rerun")
@@ -399,12 +415,15 @@ def store_after_a_bad_night():
 
 
 @pytest.mark.parametrize(("viewport", "action"), [(DESKTOP, "rerun_all_missing"), (PHONE, "dismiss_all")])
-def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(page, viewport, action, monkeypatch):
-    monkeypatch.setattr("leaselib.dashboard._actions.REPAIR_WAIT_S", 0)  # The instance only seems to run.
+def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(page, viewport, action):
     store = store_after_a_bad_night()
     page.set_viewport_size(viewport)
     with serve_dashboard(store, allow_all) as url:
         page.goto(url)
+        status = page.get_by_role("region", name="Status")
+        expect(status).to_contain_text(re.compile("poll feed is blocked, 20 jobs are overdue.* jobs need a rerun"))
+        expect(status.get_by_role("button", name="Review the repair plan")).to_be_in_viewport()
+        assert_accessible(page)
         for name in ("Failed 20", "Overdue 20", "Blocked 1", "With lost slots 300"):
             expect(page.get_by_role("link", name=name)).to_be_in_viewport()
         expect(page.get_by_text("It is waiting for a worker").first).to_be_in_viewport()
@@ -413,7 +432,47 @@ def test_first_screen_shows_each_problem_and_one_form_repairs_all_lost_slots(pag
         page.reload()
         submit(page, action)
         if action == "rerun_all_missing":
-            page.get_by_role("button", name="Carry out this plan").click()
+            page.get_by_role("button", name="Start the repair").click()
         result = "900 queued" if action == "rerun_all_missing" else ACTIONS[action].confirmation
         expect(page.get_by_text(result)).to_be_in_viewport(timeout=60_000)
     assert [job.name for job in overview(store) if sum(lost.count for lost in job.lost) != job.queued_reruns] == []
+
+
+@pytest.mark.parametrize(("color_scheme", "viewport"), [("light", DESKTOP), ("dark", PHONE)])
+def test_repair_takes_two_clicks_and_its_page_follows_it_to_the_end(page, tmp_path, color_scheme, viewport):
+    calls, may_finish = [], threading.Event()
+
+    def remind():
+        calls.append(None)
+        if len(calls) <= 3:
+            raise ConnectionError("no route to host")
+        may_finish.wait(60)
+
+    scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db")
+    override_timing(scheduler, action_poll_interval_ms=50)
+    scheduler.handler("remind")(remind)
+    scheduler.put_jobs((f"remind:{number}", "remind", At(datetime.now(timezone.utc))) for number in range(3))
+    page.emulate_media(color_scheme=color_scheme)
+    page.set_viewport_size(viewport)
+    status = page.get_by_role("region", name="Status")
+    with scheduler, serve_dashboard(scheduler.store, allow_all) as url:
+        page.goto(url)
+        expect(status).to_contain_text("3 jobs need a rerun", timeout=20_000)
+        page.get_by_role("button", name="Review the repair plan").click()
+        page.get_by_role("button", name="Start the repair (3 calls)").click()
+        expect(status).to_contain_text("0 of 3 calls ended")
+        assert_accessible(page)
+        may_finish.set()
+        expect(status).to_contain_text("The repair has finished", timeout=20_000)
+        page.get_by_role("link", name="Back to the overview").click()
+        expect(status).to_contain_text("All is well")
+        assert_accessible(page)
+    assert len(calls) == 6
+
+
+def test_deleting_does_not_look_like_running(page, store, url):
+    store.add_run()
+    page.goto(f"{url}job?name=sync")
+    look = "summary => ['color', 'borderColor'].map(name => getComputedStyle(summary)[name])"
+    run, purge = (page.locator(f"details.{action} summary").evaluate(look) for action in ("run", "purge"))
+    assert set(run).isdisjoint(purge)

@@ -1,5 +1,7 @@
 """Finding, rerunning and dismissing failed slots."""
 
+import re
+
 import pytest
 
 from leaselib import overview
@@ -21,11 +23,11 @@ def store():
 @pytest.mark.parametrize("url", ["/", "/failures", "/job?name=sync"])
 def test_failed_slots_stay_in_view_until_they_are_dismissed(store, url):
     app = dashboard(store, authorize=allow_all)
-    assert "still need a rerun" in fetch(app, url).text
+    assert re.search("needs? a rerun.* 2 |2 failed slots still need", fetch(app, url).text)
     page = fetch(app, "/job?name=sync")
     assert "Rerun missing work" in page.text
     assert [fetch(app, "/act", hidden_fields(page.body, "dismiss_failures")).status for _ in range(2)] == [303, 409]
-    assert "still need" not in fetch(app, url).text
+    assert not re.search("still need|sync needs", fetch(app, url).text)
 
 
 def test_one_failed_slot_is_dismissed_on_its_page(store):

@@ -79,7 +79,7 @@ def test_page_number_is_clamped(store):
     add_jobs(store, 3 * JOBS_PER_PAGE + 1)
     app = dashboard(store)
     assert listed(fetch(app, "/?page=4")) == ["job 0090"]
-    for url, page_number in (("/", 1), ("/?page=-7", 1), ("/?page=99999", 4)):
+    for url, page_number in (("/?filter=all", 1), ("/?page=-7", 1), ("/?page=99999", 4)):
         assert f"Page {page_number} of 4" in fetch(app, url).text
     assert fetch(app, "/?q=job&page=2").findall('href="([^"]*)" rel="(?:prev|next)') == [
         "./?q=job",

@@ -28,7 +28,7 @@ def test_job_list_shows_state_and_success_rate(store):
     store.add_run("report", "running", lease=3000)
     response = fetch(dashboard(store))
     assert response.status == 200
-    report, sync = response.findall(TABLE_ROW)
+    sync, report = response.findall(TABLE_ROW)
     assert "running for " in report
     assert "meter" not in report, "a bar would look like progress"
     assert ">50%<" in sync
@@ -154,8 +154,8 @@ def test_job_is_overdue_from_first_missed_slot_until_it_runs(store):
     assert re.search(r"overdue (5[7-9]|60) min", fetch(app).text)
     assert "did not start" in job_page(store).text
     store.add_run()
-    assert "Overdue 0" in fetch(app).text
-    assert "overdue" not in fetch(app).text
+    assert "All is well" in fetch(app).text
+    assert "badge overdue" not in fetch(app).body
 
 
 def test_job_with_one_remaining_slot_has_a_page(store):

@@ -177,7 +177,7 @@ def test_states_of_stored_jobs():
         scheduler.put_job("orphan", "forgotten", At(now + timedelta(days=1)))
         simulation.advance(seconds=10)
         app = dashboard(simulation.store)
-        rows = fetch(app).findall('<tr role="row" data-key.*?</tr>')
+        rows = fetch(app, "/?filter=all").findall('<tr role="row" data-key.*?</tr>')
         for row, name in zip(rows, ("done", "orphan", "stale"), strict=True):
             labels = {"done": "finished", "orphan": "no instance has this handler", "stale": "missed"}
             for markup in (row, fetch(app, f"/job?name={name}").body):
@@ -206,7 +206,7 @@ def test_only_a_stored_job_can_be_deleted(store):
     page = fetch(app, "/job?name=digest")
     form = hidden_fields(page.body, "delete")
     text = submit(app, page, "delete").text
-    assert "Job deleted. Jobs 0 of 4 workers busy" in text
+    assert "Job deleted." in text
     assert "All 1 " in text
     for job in ("digest", "sync"):
         assert fetch(app, "/act", form | {"job": job}).status == 409

@@ -31,7 +31,7 @@ def queued(store):
 
 def rerun_forms(app, url="/failures"):
     """Return the form for all failed jobs, followed by that of each cause."""
-    forms = fetch(app, url).findall(r'<details class="act rerun_all_missing".*?</form>')
+    forms = fetch(app, url).findall(r'class="plan-button rerun_all_missing".*?</form>')
     return [hidden_fields(form, "rerun_all_missing") for form in forms]
 
 
@@ -138,7 +138,7 @@ def test_blocked_job_is_flagged_in_the_list_and_on_its_page():
     records.run("job", None, lease=1000)
     records.set_time(0, 2)
     app = dashboard(records.store)
-    assert "running for 119 s blocked" in fetch(app, "/?filter=blocked").text
+    assert "blocked One run keeps the later ones from starting. 119 s ago" in fetch(app, "/?filter=blocked").text
     assert "This job is blocked" in fetch(app, "/job?name=job").text
 
 
@@ -147,7 +147,8 @@ def test_job_with_hung_handlers_is_hung_and_not_blocked():
     records.start("a", blocked=("sync",))
     records.register("sync")
     text = fetch(dashboard(records.store), "/?filter=hung").text
-    assert "Blocked 0 Hung 1" in text
+    assert "Hung 1" in text
+    assert "blocked" not in text.lower()
     assert "sync" in text
 
 

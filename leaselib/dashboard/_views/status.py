@@ -1,0 +1,106 @@
+"""Show a job's one most urgent state, and what an operator needs to know about it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+
+from leaselib._monitoring.display import format_failed_count, format_slot_count, has_earlier_failures, pluralize
+from leaselib._monitoring.views import JobView
+from leaselib._util.formatting import format_duration
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._status import Status, status_of
+from leaselib.dashboard._views.components import live_run, overdue_cause, run_badge, run_url, runner_name
+from leaselib.dashboard._views.graphics import badge
+
+MAX_NAMED = 3
+BADGES = {
+    Status.UNREADABLE: ("error", "unreadable"),
+    Status.HUNG: ("hung", "hung"),
+    Status.TIMED_OUT: ("warning", "timed out"),
+    Status.BLOCKED: ("warning", "blocked"),
+    Status.OVERDUE: ("overdue", "overdue"),
+    Status.FAILED: ("failed", "failed"),
+    Status.NEEDS_RERUN: ("warning", "needs a rerun"),
+    Status.NO_INSTANCE: ("warning", "no instance"),
+    Status.DISAGREEMENT: ("warning", "instances disagree"),
+    Status.CANCELLING: ("warning", "cancelling"),
+    Status.AWAITING_TAKEOVER: ("expired", "awaiting takeover"),
+    Status.RERUNNING: ("running", "rerunning"),
+    Status.RUNNING: ("running", "running"),
+    Status.PAUSED: ("paused", "paused"),
+    Status.REMOVED: ("stopped", "removed"),
+    Status.WAITING: ("waiting", "waiting"),
+    Status.FINISHED: ("finished", "finished"),
+    Status.OK: ("success", "success"),
+}
+
+
+def status_badge(job: JobView, now: datetime) -> Html:
+    """Return the badge of one job. It is more specific than `BADGES`, which must also fit a group of jobs."""
+    status = status_of(job, now)
+    run = live_run(job, now)
+    if status is Status.RUNNING and run is not None:
+        return run_badge(run, now)
+    if status is Status.OVERDUE and job.overdue_since:
+        return badge("overdue", f"overdue {format_duration((now - job.overdue_since).total_seconds())}")
+    if status is Status.FAILED and job.missed:
+        return badge("failed", "missed")
+    if status in (Status.FAILED, Status.OK) and job.last and job.last.status == "interrupted":
+        return badge("interrupted")
+    if status is Status.NO_INSTANCE:
+        return badge("warning", f"no instance has this {'job' if job.handler is None else 'handler'}")
+    if status is Status.RERUNNING and run is None:
+        return badge("waiting", "rerun queued")
+    if status is Status.PAUSED and not job.has_own_pause:
+        return badge("paused", "handler paused")
+    if status is Status.OK and job.last and job.last.status != "success":  # The failure has been dismissed.
+        return badge("waiting")
+    return badge(*BADGES[status])
+
+
+def status_cell(job: JobView, now: datetime, *, details: bool) -> Html:
+    lines = _explanations(job, status_of(job, now), details=details)
+    return join(status_badge(job, now), *(element("small", line) for line in lines if line))
+
+
+def _explanations(job: JobView, status: Status, *, details: bool) -> Iterator[object]:
+    if status is Status.HUNG:
+        yield restart_advice([*job.hung_calls_on, *job.hung_on])
+    elif status is Status.TIMED_OUT:
+        yield "The run has exceeded max_runtime."
+    elif status is Status.BLOCKED:
+        yield "One run keeps the later ones from starting."
+    elif status is Status.OVERDUE:
+        yield overdue_cause(job, details=details)
+    elif status is Status.FAILED and not job.missed:
+        error = element("bdi", job.last_error) if details and job.last_error else "View the failure"
+        yield element("a", error, href=run_url(job.name, job.failures[0])) if job.failures else error
+    if job.queued_reruns:
+        yield f"{pluralize(job.queued_reruns, 'rerun')} queued"
+    elif not job.missed:
+        yield _missing_slots(job)
+
+
+def _missing_slots(job: JobView) -> str | None:
+    failed = f"{format_failed_count(job.failed_slots)} failed {'slot' if len(job.failed_slots) == 1 else 'slots'}"
+    lost = format_slot_count(sum(one.count for one in job.lost), "lost slot")
+    counts = [text for text, applies in ((failed, has_earlier_failures(job)), (lost, job.lost)) if applies]
+    if not counts:
+        return None
+    return ", ".join(counts) + ("" if job.needs_rerun or job.unfinished else "; a repair makes no call")
+
+
+def restart_advice(instances: Iterable[str], ending: str = ".") -> Html:
+    return join("Restart ", enumeration([runner_name(name) for name in sorted(set(instances))]), ending)
+
+
+def hang_advice(instances: Iterable[str], *, may_repeat: bool) -> Html:
+    cancel = " To prevent another call, cancel the run first." if may_repeat else None
+    return join(restart_advice(instances, " to end the hung call."), cancel)
+
+
+def enumeration(items: Sequence[object], limit: int = MAX_NAMED) -> Html:
+    """Return text such as `a, b and c`, or `a, b, c and 2 more`."""
+    *first, last = [*items[:limit], f"{len(items) - limit:,} more"] if len(items) > limit else items
+    return join(Html(", ".join(map(join, first))), " and " if first else None, last)

@@ -1,0 +1,235 @@
+"""The first page says whether an operator has to do anything, at no more than the cost of a page of the job list."""
+
+import re
+from collections import Counter
+from datetime import timedelta
+from unittest import mock
+
+import pytest
+
+from leaselib import At, Every
+from leaselib._model.requests import GetJobStates
+from leaselib._util import clock
+from leaselib._util.clock import to_ms
+from leaselib.dashboard import dashboard
+from tests.support.dashboard import Response, allow_all, fetch
+from tests.support.job_records import HOUR, START, Records
+
+both_sizes = pytest.mark.parametrize("reminders", [10, 200], ids=["read whole", "sampled"])
+
+
+@pytest.fixture
+def records():
+    """Return a healthy store with one instance and the hourly job "sync", which ran at 01:00."""
+    records = Records()
+    records.start("a", handlers=("remind", "digest"))
+    records.register("sync")
+    run_slot(records, "sync", 1)
+    return records
+
+
+def run_slot(records, job, hour, status="success", **options):
+    records.set_time(hour)
+    records.run(job, status, **options)
+    records.update(job, due=to_ms(records.now + HOUR))
+
+
+def add_reminders(records, count):
+    records.store.put_jobs((f"a:{number}", "remind", At(START + 99 * HOUR)) for number in range(count))
+
+
+def fail_reminder(records, name, error):
+    records.run(name, "failed", error=error)
+    records.put(name, At(records.now))
+    records.update(name, due=None)
+
+
+def text_of(markup):
+    return Response(200, {}, markup).text
+
+
+def first_page(records, authorize=allow_all):
+    return fetch(dashboard(records.store, authorize=authorize))
+
+
+def headline(page):
+    (line,) = page.findall('<p class="line">(.*?)</p>')
+    return text_of(line)
+
+
+def rows(page, table):
+    (body,) = page.findall(rf'<table class="{table}".*?</table>')
+    return re.findall(r'<tr role="row" data-key.*?</tr>', body)
+
+
+def states(page):
+    """Return the labels of each job's badges."""
+    badges = r'class="badge \w+">.*?</svg>(.*?)<'
+    return {re.search('data-key="(.*?)"', row)[1]: re.findall(badges, row) for row in rows(page, "jobs")}
+
+
+def fail(records):
+    run_slot(records, "sync", 2, "failed", error="HTTP 503")
+
+
+def fail_and_recover(records):
+    fail(records)
+    run_slot(records, "sync", 3)
+
+
+def lose_a_slot(records):
+    run_slot(records, "sync", 3)
+    records.lose("sync", START + 2 * HOUR)
+
+
+def hang(records):
+    run_slot(records, "sync", 2, None)
+    records.start("b", hung_calls=(("sync", to_ms(records.now)),))
+
+
+def exceed_max_runtime(records):
+    records.register("sync", max_runtime_ms=1000)
+    run_slot(records, "sync", 2, None)
+    records.set_time(2, 0, 5)
+
+
+def block(records):
+    run_slot(records, "sync", 2, None, lease=20_000)
+    records.set_time(4, 30)
+
+
+def disagree(records):
+    records.start("b", group="v2")
+    records.register("sync", holder="v2", max_attempts=9)
+
+
+INCIDENTS = [
+    (lambda records: None, "All is well", "success"),
+    (lambda records: records.store.pause("sync"), "All is well", "paused"),
+    (lambda records: run_slot(records, "sync", 2, None), "All is well", "running for"),
+    (fail, "sync needs a rerun", "failed"),
+    (fail_and_recover, "sync needs a rerun", "needs a rerun"),
+    (lose_a_slot, "sync needs a rerun", "needs a rerun"),
+    (hang, "sync is hung", "hung"),
+    (exceed_max_runtime, "sync has timed out", "timed out"),
+    (block, "sync is blocked", "blocked"),
+    (lambda records: records.set_time(2, 30), "sync is overdue", "overdue"),
+    (lambda records: records.stop("a"), "No instance is running", "no instance"),
+    (disagree, "sync differs between instances", "instances disagree"),
+]
+
+
+@pytest.mark.parametrize("reminders", [0, 40], ids=["read whole", "sampled"])
+@pytest.mark.parametrize(("incident", "line", "state"), INCIDENTS, ids=[state for _, _, state in INCIDENTS])
+def test_headline_and_the_one_state_of_a_job(records, incident, line, state, reminders):
+    add_reminders(records, reminders)
+    incident(records)
+    page = first_page(records)
+    assert headline(page) == line
+    (label,) = states(page)["sync"]
+    assert label.startswith(state)
+    assert ("Review the repair plan" in page.text) == ("needs a rerun" in line)
+
+
+def test_most_urgent_state_wins_and_the_headline_names_every_problem(records):
+    records.register("backup")
+    fail(records)
+    records.store.pause("sync")
+    records.start("b", hung_calls=(("backup", 0),))
+    page = first_page(records)
+    assert headline(page) == "backup is hung and sync needs a rerun"
+    assert states(page) == {"backup": ["hung"], "sync": ["failed"]}
+
+
+def test_hang_marks_only_the_instance_to_restart_until_it_has_stopped(records):
+    hang(records)
+    app = dashboard(records.store)
+    for url in ("/", "/?filter=hung", "/job?name=sync"):
+        assert "Restart b " in fetch(app, url).text
+    assert [text_of(row)[0] for row in rows(fetch(app, "/instances"), "instances") if "restart" in row] == ["b"]
+    records.stop("b")
+    assert headline(first_page(records)) == "All is well"
+
+
+def test_row_shows_the_time_of_the_last_run(records):
+    records.set_time(1, 20)
+    assert "success 20 min ago 01:00:00 UTC on a in 40 min" in text_of(rows(first_page(records), "jobs")[0])
+
+
+def test_viewer_without_permission_is_given_the_command(records):
+    fail(records)
+    page = first_page(records, authorize=None)
+    assert "leaselib rerun --missing" in page.text
+    assert 'method="post"' not in page.body
+
+
+@both_sizes
+def test_recurring_jobs_come_first_and_one_offs_are_summed_up(records, reminders):
+    add_reminders(records, reminders)
+    for name in ("weekly", "yearly"):
+        records.store.put_job(name, "digest", Every(days=7))
+    for number in range(5):
+        fail_reminder(records, f"mail:{number}", f"SMTPError: timeout after {number} s")
+    fail_reminder(records, "typo", "ValueError: invalid address")
+    page = first_page(records)
+    assert headline(page) == "6 jobs need a rerun"
+    assert list(states(page)) == ["sync", "weekly", "yearly"]
+    timeouts, typo, waiting = map(text_of, rows(page, "one-offs"))
+    assert timeouts.startswith("remind failed SMTPError: timeout after * s 5 ")
+    assert typo.startswith("remind failed ValueError: invalid address 1 typo")
+    assert waiting.startswith(f"remind waiting {reminders} ")
+    assert "SMTP" not in fetch(dashboard(records.store, details=False)).body
+
+
+def test_problem_is_found_among_more_jobs_in_code_than_have_rows(records):
+    fail_and_recover(records)
+    for number in range(60):
+        records.register(f"cache {number:02}")
+    page = first_page(records)
+    assert headline(page) == "sync needs a rerun"
+    assert next(iter(states(page))) == "sync"
+    assert "List all 61 jobs" in page.text
+
+
+def test_stored_jobs_with_problems_do_not_hide_a_job_in_code(records):
+    fail_and_recover(records)
+    records.store.put_jobs((f"a:{number}", "forgotten", Every(days=1)) for number in range(60))
+    assert re.fullmatch(r"\d+\+ jobs have no instance and sync needs a rerun", headline(first_page(records)))
+
+
+def test_sampled_store_shows_the_start_of_an_incident_at_once(records):
+    add_reminders(records, 100)
+    app = dashboard(records.store)
+    assert headline(fetch(app)) == "All is well"
+    fail_reminder(records, "typo", "ValueError")
+    assert headline(fetch(app)) == "typo needs a rerun"
+
+
+def test_filter_without_a_match_is_left_out_unless_it_is_selected(records):
+    fail(records)
+    app = dashboard(records.store)
+    assert "Overview All 1 Failed 1 Running 0 Jobs" in fetch(app).text
+    assert "Overview All 1 Failed 1 Running 0 Hung 0 No hung jobs." in fetch(app, "/?filter=hung").text
+
+
+@pytest.mark.parametrize(("in_code", "waiting", "failed"), [(7, 5, 5), (7, 300, 120), (80, 0, 0)])
+def test_open_page_reads_no_more_than_a_page_of_the_list(records, monkeypatch, in_code, waiting, failed):
+    for number in range(in_code):
+        records.register(f"cache {number}")
+    add_reminders(records, waiting)
+    for number in range(failed):
+        fail_reminder(records, f"mail:{number}", "SMTPError")
+    store = records.store
+
+    def cost_of_a_minute(url):
+        app, cost = dashboard(store), Counter()
+        for second in range(61):
+            records.now += timedelta(milliseconds=1)
+            monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda second=second: second * 1000)
+            with mock.patch.object(store, "execute", wraps=store.execute) as execute:
+                assert fetch(app, url).status == 200
+            for request in (one for call in execute.call_args_list for one in call.args[0] if second):
+                cost.update(requests=1, jobs=len(request.jobs) if isinstance(request, GetJobStates) else 0)
+        return cost
+
+    assert Counter(requests=1, jobs=1) <= cost_of_a_minute("/") <= cost_of_a_minute("/?filter=all")

@@ -1,0 +1,163 @@
+"""A repair takes two requests, neither of which waits for a run, and ends on a page that shows its progress."""
+
+import re
+from unittest import mock
+
+import pytest
+
+from leaselib import Every, Scheduler
+from leaselib._monitoring import listing
+from leaselib.dashboard import dashboard
+from leaselib.testing import Simulation
+from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
+from tests.support.job_records import HOUR, START
+
+PLAN_BUTTONS = {"/": "rerun_all_missing", "/?filter=lost": "rerun_all_missing", "/job?name=sync": "rerun_missing"}
+
+
+class Shop:
+    """The hourly job "sync" on virtual time, which passes only when a test says so."""
+
+    def __init__(self, simulation, scheduler):
+        self.simulation, self.scheduler, self.store = simulation, scheduler, simulation.store
+        self.app = dashboard(self.store, authorize=allow_all)
+        self.slots, self.error = [], None
+
+    def work(self, slot=None):
+        if self.error:
+            raise self.error
+        self.slots.append(slot)
+
+    def fail_for(self, hours):
+        self.error = ConnectionError("no route to host")
+        self.simulation.advance(hours=hours)
+        self.error = None
+
+    def stay_down_for(self, hours):
+        self.scheduler.stop()
+        self.simulation.advance(hours=hours)
+        self.scheduler.start()
+        self.simulation.advance(minutes=2)
+
+    def plan(self, url="/"):
+        return fetch(self.app, "/act", hidden_fields(fetch(self.app, url).body, PLAN_BUTTONS[url]))
+
+    def confirm(self, plan, **typed):
+        """Confirm a plan, and return the address of the page that follows."""
+        fields = dict(plan.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">'))
+        return "/" + fetch(self.app, "/act", fields | typed).headers["Location"]
+
+
+@pytest.fixture
+def shop(request):
+    takes_ctx = getattr(request, "param", True)
+    scheduler = Scheduler("memory://")
+    scheduler.add((lambda ctx: shop.work(ctx.slot)) if takes_ctx else lambda: shop.work(), Every(hours=1), name="sync")
+    with Simulation(scheduler, at=START + HOUR / 3, raise_errors=False) as simulation:
+        shop = Shop(simulation, scheduler)
+        simulation.advance(hours=1)
+        shop.slots.clear()
+        yield shop
+
+
+@pytest.mark.parametrize("url", PLAN_BUTTONS)
+def test_repair_returns_before_any_call_and_its_page_follows_it(shop, url):
+    shop.stay_down_for(3)
+    assert 'name="why"' not in re.search('class="plan-button.*?</form>', fetch(shop.app, url).body)[0]
+    plan = shop.plan(url)
+    assert "Start the repair (3 calls)" in plan.text
+    assert plan.body.count('name="why"') == 1
+    progress_url = shop.confirm(plan, why="the API is back")
+    assert shop.slots == []
+    page = fetch(shop.app, progress_url)
+    assert "0 of 3 calls ended" in page.text
+    assert "data-final" not in page.body
+    assert "A repair is in progress" in fetch(shop.app).text
+    shop.simulation.advance(minutes=1)
+    page = fetch(shop.app, progress_url)
+    assert "The repair has finished" in page.text
+    assert "data-final" in page.body
+    assert page.findall(r'href="([^"]*)">Back to') == ["job?name=sync" if "job" in url else "./"]
+    assert len(shop.slots) == len(set(shop.slots)) == 3
+    assert [entry.reason for entry in shop.store.audit_log()] == ["the API is back"]
+    assert "All is well" in fetch(shop.app).text
+
+
+@pytest.mark.parametrize("url", ["/", "/job?name=sync"])
+def test_repair_of_more_slots_than_a_queue_holds_is_continued_without_another_reason(shop, url):
+    shop.stay_down_for(50)
+    progress_url = shop.confirm(shop.plan(url))
+    assert "Continue the repair" in fetch(shop.app, progress_url).text
+    shop.simulation.advance(minutes=5)
+    page = fetch(shop.app, progress_url)
+    assert "Some work is still missing" in page.text
+    plan = fetch(shop.app, "/act", hidden_fields(page.body, PLAN_BUTTONS[url]))
+    assert "Start the repair (10 calls)" in plan.text
+    assert "Reason" not in plan.text
+    progress_url = shop.confirm(plan)
+    shop.simulation.advance(minutes=5)
+    assert "Continue" not in fetch(shop.app, progress_url).text
+    assert len(shop.slots) == len(set(shop.slots)) == 50
+
+
+def test_rerun_that_fails_with_another_error_does_not_look_finished(shop):
+    shop.fail_for(1)
+    (*_, form) = fetch(shop.app, "/failures").findall('class="plan-button.*?</form>')
+    progress_url = shop.confirm(fetch(shop.app, "/act", hidden_fields(form, "rerun_all_missing")))
+    shop.error = KeyError("amount")
+    shop.simulation.advance(minutes=1)
+    assert "Some work is still missing" in fetch(shop.app, progress_url).text
+
+
+def test_progress_says_what_the_reruns_wait_for(shop):
+    shop.fail_for(1)
+    shop.store.pause("sync")
+    assert "wait for the end of a pause" in confirm_plan(shop.app, shop.plan()).text
+
+
+def fail_an_extra_run(shop):
+    shop.error = ConnectionError()
+    shop.scheduler.run_now("sync")
+    shop.simulation.advance(minutes=1)
+
+
+def succeed_after_failures(shop):
+    shop.fail_for(2)
+    shop.simulation.advance(hours=1)
+
+
+def queue_the_rerun(shop):
+    shop.fail_for(1)
+    shop.confirm(shop.plan())
+
+
+@pytest.mark.parametrize(
+    ("shop", "incident"),
+    [(True, fail_an_extra_run), (False, succeed_after_failures), (True, queue_the_rerun)],
+    indirect=["shop"],
+)
+def test_no_page_offers_a_repair_that_would_make_no_call(shop, incident):
+    incident(shop)
+    for url in (*PLAN_BUTTONS, "/failures"):
+        page = fetch(shop.app, url)
+        assert "plan-button" not in page.body, url
+        assert not re.search("(?<!none )needs? a rerun", page.text), url
+
+
+def test_plan_in_a_large_store_does_not_read_every_job(shop, monkeypatch):
+    shop.fail_for(2)
+    shop.simulation.advance(hours=1)
+    shop.store.put_jobs((f"a:{number}", "remind", Every(days=9)) for number in range(200))
+    monkeypatch.setattr(listing, "COUNT_LIMIT", 50)
+    monkeypatch.setattr("leaselib.dashboard._repairs.SAMPLE_LIMIT", 10)
+    form = hidden_fields(fetch(shop.app).body, "rerun_all_missing")
+    with mock.patch.object(shop.store, "job_states", wraps=shop.store.job_states) as job_states:
+        plan = fetch(shop.app, "/act", form)
+    assert "Start the repair (2 calls)" in plan.text
+    assert "rerun --missing may find more" in plan.text
+    assert 0 < sum(len(call.args[0]) for call in job_states.call_args_list) < 20
+
+
+@pytest.mark.parametrize(("query", "status"), [("", 200), ("calls=x", 200), ("job=snyc", 404), ("handler=%00", 400)])
+def test_address_of_the_progress_page_is_checked(shop, query, status):
+    assert fetch(shop.app, f"/repair?{query}").status == status
