@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from leaselib._model.records import CANCELLED_PREFIX
 from leaselib._model.slots import read_schedule
 from leaselib._model.views import Run
 from leaselib._monitoring.display import CANCEL_WARNING
@@ -111,9 +110,7 @@ class JobForms(Forms):
         job = self.job
         needs_rerun = (run.rerun_of or run.slot) in job.failed_slots
         is_replaced_try = _is_one_off(job) and run.status != "success" and not needs_rerun
-        is_last_try = job.last is not None and job.last.slot == run.slot and not job.waiting_one_off
-        is_cancelled_try = is_last_try and (run.error or "").startswith(CANCELLED_PREFIX)
-        if job.removed or (is_replaced_try and not is_cancelled_try):
+        if job.removed or is_replaced_try:
             return None
         slot = hidden("slot", to_ms(run.slot))
         dismiss = self.form("dismiss_failure", slot, note(DISMISS_NOTE)) if needs_rerun else None

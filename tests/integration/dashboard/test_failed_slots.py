@@ -50,13 +50,15 @@ def test_failed_one_off_has_one_repair_button_that_repeats_no_success(store):
 
 
 @pytest.mark.parametrize("error", ["cancelled by ann", "OSError"])
-def test_last_try_can_be_rerun_with_a_warning_if_it_is_no_missing_work(error):
+def test_last_try_can_be_rerun_on_its_page_but_in_bulk_only_unless_it_was_cancelled(error):
     store = SampleStore()
     store.add_failed_one_off("mail", error)
-    url = f"/run?job=mail&slot={to_ms(store.runs('mail')[0].slot)}"
-    page = fetch(dashboard(store, authorize=allow_all), url)
+    app = dashboard(store, authorize=allow_all)
+    page = fetch(app, f"/run?job=mail&slot={to_ms(store.runs('mail')[0].slot)}")
     assert "act rerun" in page.body
-    assert ("a rerun repeats it" in page.text) == (error != "OSError")
+    assert "a rerun repeats it" not in page.text
+    for url in ("/", "/failures"):
+        assert ("Rerun all" in fetch(app, url).text) == (error == "OSError")
 
 
 def test_the_failures_page_points_to_its_own_repair_button(store):
