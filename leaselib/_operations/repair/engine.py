@@ -135,6 +135,8 @@ class PlannedRepair(Action):
                 self._jobs[name].on_stored()
             if is_last or self._is_stalled(name) or self._jobs[name].is_finished:
                 self._leave(name)
+            elif name in self.result.waiting:
+                self._jobs[name] = self._jobs.pop(name)  # It goes last, so that it keeps no other job from its turn.
 
     def _next_change(self, fleet: Fleet, is_last: bool, state: JobState, now_ms: int) -> Change | None:
         name, result = state.job, self.result

@@ -293,3 +293,17 @@ def test_plan_keeps_no_tracebacks(open_shop):
     assert all("Traceback" in run.traceback for run in shop.store.runs("job")[:3])
     plan = plan_repair(shop.store, Selection(state="missing"), 10)
     assert (plan.jobs[0].calls, "Traceback" in repr(plan)) == (3, False)
+
+
+def test_waiting_job_does_not_keep_others_from_being_followed(open_shop, monkeypatch):
+    monkeypatch.setattr("leaselib._operations.repair.engine.MAX_POLLED_JOBS", 1)
+    shop = open_shop(0, "stored")
+    shop.scheduler.put_job("other", "work", Every(minutes=10), kwargs={"shop": 2})
+    shop.scheduler.stop()
+    shop.simulation.advance(minutes=450)
+    shop.simulation.start()
+    shop.simulation.advance(seconds=10)
+    shop.store.pause("job", until="1min")
+    shop.command("rerun", "--lost", "--follow")
+    starts = [event.job for event in shop.simulation.events if (event.name, event.reason) == ("start", "manual")]
+    assert starts == ["other"] * 45 + ["job"] * 45
