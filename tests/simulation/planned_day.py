@@ -10,8 +10,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from unittest import mock
 
-from leaselib import Every, MemoryStore, SQLiteStore, open_store
-from tests.simulation.bad_day import INTERVAL, Application, Day
+from leaselib import Every, MemoryStore, SQLiteStore, open_store, overview
+from tests.simulation.bad_day import INTERVAL, MAX_REPAIR_ROUNDS, Application, Day
 from tests.support.frozen_clock import freeze_clock
 from tests.support.virtual_stores import REAL_TIMEOUT_S
 
@@ -158,16 +158,34 @@ class PlannedDay(Day):
             for row in result["plan"]:
                 announced[row["handler"] or row["job"]] += row["calls"]
                 self.seen[row["rule"]] += 1
-            announced.update({job: len(slots) for job, slots in result["displaced"].items()})
-            self.seen["displaced"] += len(result["displaced"])
+            self.seen["displaced"] += len(result["overlapped"])
         self._problems["call outside the plan"] += (calls - announced).items()
         return calls.total()
 
     def follow_advice(self):
+        """Repair until nothing is left, and name the cancelled slots. A repeat may redo only what was displaced."""
+        began = self.simulation.now
         self.early_repair()
-        if calls := self.early_repair():
-            self._problems["second repair made calls"].append(calls)
+        for _ in range(MAX_REPAIR_ROUNDS):
+            earlier = set(self.app.reports)
+            calls = self.early_repair()
+            displaced = [slot for slot in set(self.app.reports) & self._rerun_slots - earlier if slot >= began]
+            if calls > len(displaced):
+                self._problems["second repair made other calls"].append(calls)
+            if not calls:
+                break
+        for slot in self._listed_cancellations():
+            self.command("rerun", "report", slot.isoformat())
         return "leaselib rerun" not in self.command("status")
+
+    def _listed_cancellations(self):
+        (view,) = overview(self.simulation.store, ["report"])
+        slots = sorted(slot for job, slot in self.app.cancelled if job == "report")
+        return [
+            slot
+            for slot in slots
+            if slot in view.failed_slots or any(one.first <= slot <= one.last for one in view.lost)
+        ]
 
     def _count_work(self):
         repeated = [slot for slot, count in Counter(self.app.digests).items() if count > 1]

@@ -21,7 +21,7 @@ def test_all_work_is_done_once(seed):
 @pytest.mark.long_except(seed=[0, 1])
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(20))
-def test_each_call_is_in_the_plan_and_a_second_repair_makes_none(seed):
+def test_each_call_is_in_the_plan_and_a_second_repair_redoes_only_displaced_slots(seed):
     assert PlannedDay(seed).play() == {}
 
 
