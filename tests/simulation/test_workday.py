@@ -21,7 +21,9 @@ def assert_days_pass(backend, seeds, new_store):
 
 @pytest.mark.extended
 @pytest.mark.long_except(backend=["sqlite", "redis"])
-@pytest.mark.parametrize(("backend", "seed"), [("memory", 0), ("sqlite", 2_022), ("redis", 10), ("postgres", 7)])
+@pytest.mark.parametrize(
+    ("backend", "seed"), [("memory", 0), ("sqlite", 2_022), ("sqlite", 3_015), ("redis", 10), ("postgres", 7)]
+)
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
@@ -40,6 +42,11 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
         ("memory", 1_615, 1),  # A job becomes a one-off whose time lies between two lost slots.
         ("memory", 1_644, 1),  # A denser schedule replaces a slot that is just due.
         ("memory", 2_000, 20),
+        ("memory", 3_000, 10),
+        ("memory", 3_010, 10),  # The last of these fills a list.
+        ("sqlite", 3_020, 2),
+        ("redis", 3_022, 2),
+        ("postgres", 3_024, 2),
         ("sqlite", 2_007, 3),
         ("redis", 2_023, 3),
         ("postgres", 2_026, 3),
@@ -67,4 +74,24 @@ def test_due_work_runs_or_is_accounted_for_on_more_days(backend, first, count, n
 )
 def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
     _, violations = run_day(seed, package_root=extract_release("695c7c0", tmp_path))
+    assert any(re.match(pattern, str(violation)) for violation in violations), violations
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("seed", "pattern"),
+    [
+        pytest.param(3_003, r"S45: the displaced slots .* vanished", id="displaced slot is listed nowhere"),
+        pytest.param(
+            3_022, r"S45: the failed slots .*0\] of (?!digest)\S+ vanished before", id="old failure is forgotten"
+        ),
+        pytest.param(3_001, r"S45: the failed slots .* of digest:once.* vanished", id="retention deletes a failure"),
+        pytest.param(3_001, r"S45: the lost slots .* vanished in a purge", id="purge in a downtime hides lost slots"),
+        pytest.param(3_004, r"S45: the cancelled slots .* vanished", id="cancelled run is not listed"),
+        pytest.param(3_005, r"S46: .* its last try was cancelled", id="repair restarts a cancelled rerun"),
+        pytest.param(3_002, r"S46: .* still hung", id="repair repeats a hung call"),
+    ],
+)
+def test_defect_of_release_0_7_is_detected(seed, pattern, tmp_path):
+    _, violations = run_day(seed, package_root=extract_release("ee698593", tmp_path))
     assert any(re.match(pattern, str(violation)) for violation in violations), violations

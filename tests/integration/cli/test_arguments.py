@@ -93,7 +93,7 @@ def test_url_may_be_omitted_before_optional_arguments(cli, db, monkeypatch):
     assert cli("cancel", "sync", format_iso(slot), "--json").json()["cancelled"][0]["job"] == "sync"
 
 
-@pytest.mark.parametrize("arguments", [["pause", "sync", "report"], ["cancel", "sync", "now", "report"]])
+@pytest.mark.parametrize("arguments", [["pause", "sync", "report"], ["purge", "sync", "report"]])
 def test_surplus_argument_is_refused_when_the_url_is_omitted(cli, db, monkeypatch, arguments):
     monkeypatch.setenv("LEASELIB_URL", db.url)
     db.add_run("sync", "running")

@@ -74,6 +74,35 @@ def dismissal_of_one_slot_takes_all(original, state, review, target, now_ms):
     return original(state, review, "lost", now_ms)
 
 
+@wrapper("_model.old_failures:need_moving", Workday("S45", first=3_000))
+def failures_leave_the_list_with_their_runs(original, *args):
+    return False
+
+
+@wrapper("_monitoring.expiry:_describe_missing_work", Workday("S45", first=3_000))
+def retention_deletes_missing_work(original, *args):
+    return ""
+
+
+@wrapper("_model.lost_slots:describe_dropped", Workday("S45", first=3_019))
+def warning_does_not_name_the_dropped_slots(original, dropped):
+    return "Some slots were dropped."
+
+
+# Displaced slots
+
+
+@wrapper("_model.displaced:displaced_slots_ms", Workday("S45", first=3_000))
+def displaced_slot_is_only_skipped(original, *args):
+    return set()
+
+
+@wrapper("_model.displaced:displaced_slots_ms", Workday("S47", first=3_000))
+def every_slot_during_a_rerun_is_lost(original, facts, schedule, run):
+    first_slots_ms = original(facts, schedule, run)
+    return first_slots_ms | {schedule.next_ms(slot_ms) for slot_ms in first_slots_ms} - {None}
+
+
 # Repairs
 
 
@@ -96,6 +125,30 @@ def later_success_closes_a_failed_slot(original, state, runs, done_ms, *, extra_
 @wrapper("_model.rules.runs:note_lapse", Workday("S42", first=2_002))
 def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
     return run
+
+
+@wrapper("_model.repairs:record_late_success", Workday("S44", first=3_000))
+def late_success_is_ignored(original, *args, **kwargs):
+    return {}
+
+
+edit(
+    "early_return_counts_as_a_late_success",
+    "_core.attempts.lifecycle:AttemptLifecycle.end",
+    "not attempt.abort.seen",
+    "True",
+    Workday("S45", first=3_000),
+)
+
+
+@wrapper("_model.repairs:Review.cancelled_ms", Workday("S46", first=3_000))
+def bulk_repair_reruns_cancelled_runs(original, review):
+    return set()
+
+
+@wrapper("_model.fleet:Fleet.hung_slots_ms", Workday("S46", first=3_000))
+def bulk_repair_reruns_hung_calls(original, *args):
+    return set()
 
 
 edit(

@@ -4,9 +4,9 @@ The instances are real `Scheduler` objects on virtual threads, so a day runs on 
 
 - `plan` derives the programs and actions from a seed.
 - `program` executes them in a child process, with the calls of `clients`. `world` has the store and writes the journal.
-- `evening` ends each day with the bulk repairs.
+- `evening` ends each day with the bulk repairs. `census` logs the list of missing work as an operator sees it.
 - `day` reads the journal: handler calls, events, clients' calls and what each write did to a job's record.
-- `checks` evaluates the day, together with `ledger`, `work_checks`, `client_checks` and `alert_checks`.
+- `checks` evaluates the day, together with `ledger` and the other `*_checks` modules.
 - `workers` decides when an instance could fairly have started a job.
 
 See `python -m tests.simulation.workday --help`.

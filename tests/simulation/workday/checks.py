@@ -10,8 +10,9 @@ from itertools import pairwise
 from tests.simulation.workday import workers
 from tests.simulation.workday.alert_checks import check_alerts
 from tests.simulation.workday.client_checks import check_clients
-from tests.simulation.workday.day import POLL_MS, START_UP_MS, source_of
-from tests.simulation.workday.ledger import check_ledger, listed_slots
+from tests.simulation.workday.day import POLL_MS, START_UP_MS, TRIED, source_of
+from tests.simulation.workday.ledger import blocking_attempts, check_ledger, listed_slots
+from tests.simulation.workday.list_checks import check_list
 from tests.simulation.workday.plan import (
     CODE,
     DEFAULT_MAX_LATE_MS,
@@ -70,6 +71,7 @@ def check_day(day):
         violations += _check_pause_writers(day, job)
         violations += check_ledger(day, job)
         violations += check_work(day, job)
+        violations += check_list(day, job)
         violations += check_clients(day, job)
         violations += check_alerts(day, job)
     for job in day.holdings:
@@ -155,6 +157,8 @@ def _replaces(new, old, slot_ms):
 
 def _check_slot(day, slot):
     win = day.first_win(slot.job, slot.at_ms)
+    if win is None and _is_listed_as_displaced(day, slot):
+        return
     refusals = day.refusals(slot.job, slot.at_ms)
     settled_ms = min(win.at_ms if win else day.end_ms, refusals[0][0] if refusals else day.end_ms)
     is_short = all(map(workers.is_certainly_short, day.definitions(slot.job)))
@@ -175,6 +179,14 @@ def _check_slot(day, slot):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason, although {witness.name} had the job")
     elif edit := _discarding_edit(day, slot):
         yield Violation("L20", f"{slot} neither ran nor has a recorded reason after the edit at {edit.began_ms}")
+
+
+def _is_listed_as_displaced(day, slot):
+    """Return whether a slot is lost because a rerun or an extra run had a live lease at its time."""
+    if not day.is_recorded_as_lost(slot.job, slot.at_ms):
+        return False
+    attempts = blocking_attempts(day, slot.job, slot.at_ms, slot.at_ms, slot.at_ms)
+    return any(day.first_win(slot.job, attempt.slot_ms).reason == "manual" for attempt in attempts)
 
 
 def _overtaken_ms(day, slot):
@@ -311,11 +323,18 @@ def _check_takeovers(day, job):
         for expired_ms, resolved_ms in [*gaps, (run.lease_end_ms, _end_of_run(day, run))]:
             until_ms = min(resolved_ms, _replacement_ms(day, run, expired_ms)) if resolved_ms > expired_ms else 0
             for instance, first_ms, last_ms in day.attendances(job) if until_ms else ():
-                period = max(first_ms, expired_ms) + TAKEOVER_MS, min(last_ms, until_ms)
+                own_ms = [one.ended_ms for one in instance.calls if _hangs_in(one, run, expired_ms)]
+                period = max(first_ms, expired_ms, *own_ms) + TAKEOVER_MS, min(last_ms, until_ms)
                 if chance := workers.takeover_chance(instance, source_of(job), *period):
                     subject = f"run {run.slot_ms} of {job} had no runner from {expired_ms} to {resolved_ms}"
                     yield Violation("L2", f"{subject}; {chance}")
                     break
+
+
+def _hangs_in(call, run, at_ms):
+    """Return whether a call of a run is past its timeout. Its own instance does not start that run again meanwhile."""
+    timeout_ms = call.at_ms + (call.definition.max_runtime_ms or math.inf)
+    return (call.job, call.slot_ms) == (run.job, run.slot_ms) and timeout_ms < at_ms < call.ended_ms
 
 
 def _replacement_ms(day, run, expired_ms):
@@ -353,7 +372,9 @@ def _check_records(day, job):
             continue
         # The time of a one-off can lie between two lost slots of an earlier schedule.
         is_lost = day.is_recorded_as_lost(job, call.slot_ms)
-        if is_lost and any(call.slot_ms in listed_slots(record) for record in day.entries("record", job)):
+        if is_lost and any(
+            call.slot_ms in listed_slots(record, without=TRIED) for record in day.entries("record", job)
+        ):
             yield Violation("S40", f"slot {call.slot_ms} of {job} ran at {call.at_ms}, but is recorded as lost")
         skips = [one for one in day.entries("event", job) if one.name == "skip" and one.slot_ms == call.slot_ms]
         if call.reason == "catch-up" and any(one.reason == "overlap" and one.at_ms < call.at_ms - 100 for one in skips):

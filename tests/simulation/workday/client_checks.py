@@ -75,7 +75,8 @@ def _check_run_request(day, call):
     elif call.error is not None and not slots_ms:
         yield from _check_refusal(day, call, subject, was_stored=bool(ids))
     for handler_call in day.entries("call", job):
-        if handler_call.slot_ms in slots_ms and handler_call.seen_slot_ms != (call.slot_ms or handler_call.slot_ms):
+        expected_ms = handler_call.slot_ms if call.slot_ms is None else call.slot_ms
+        if handler_call.slot_ms in slots_ms and handler_call.seen_slot_ms != expected_ms:
             yield Violation("S35", f"{subject} was for slot {call.slot_ms}, but ran {handler_call.seen_slot_ms}")
 
 

@@ -7,8 +7,9 @@ from contextlib import closing
 from dataclasses import asdict, replace
 from random import Random
 
-from tests.simulation.workday.plan import REQUEST_WAIT_MS, Definition
-from tests.simulation.workday.world import from_ms, now_ms, options_of, sleep_ms, to_ms
+from tests.simulation.workday.census import take_census
+from tests.simulation.workday.plan import RECORDING_MS, REQUEST_WAIT_MS, Definition
+from tests.simulation.workday.world import MAX_WAIT_MS, from_ms, now_ms, options_of, sleep_ms, to_ms, wait_until
 
 LATENCY_S = 0.3
 """Clients are slow, so that runs often start between an edit's read and its write."""
@@ -147,9 +148,11 @@ class Clients:
         """Rerun a lost slot or any other past one, whatever became of it."""
         slots_ms = self._lost_slots_ms(action.job) + self._past_slots_ms(action.job)[-3:]
         if slots_ms:
-            job, slot_ms, wait = action.job, Random(action.at_ms).choice(slots_ms), REQUEST_WAIT_MS / 1_000
-            slot = from_ms(slot_ms)
-            self._call("run", lambda store: store.rerun(job, slot, wait=wait), repeats=False, job=job, slot_ms=slot_ms)
+            self.rerun_by_name(action.job, Random(action.at_ms).choice(slots_ms))
+
+    def rerun_by_name(self, job, slot_ms):
+        slot, wait = from_ms(slot_ms), REQUEST_WAIT_MS / 1_000
+        self._call("run", lambda store: store.rerun(job, slot, wait=wait), repeats=False, job=job, slot_ms=slot_ms)
 
     def racing_reruns(self, action):
         """Let two operators ask for the same slot."""
@@ -168,6 +171,53 @@ class Clients:
 
     def rerun_failed(self, action):
         self.command("rerun", action.job, "--failed", job=action.job)
+
+    def rerun_all_failures(self, action):
+        self.command("rerun", action.job, "--all-failures", job=action.job)
+
+    def repair(self, action, *flags):
+        """Repair one job, or all jobs."""
+        self.command("rerun", *filter(None, [action.job]), "--missing", "--yes", *flags, job=action.job)
+
+    def detached_repair(self, action):
+        self.repair(action, "--detach")
+
+    def repeat_repair(self, action):
+        """Fix a job and repair it several times. Count its missing slots whenever no rerun or failure is pending."""
+        world, job = self._world, action.job
+        world.fixed_jobs.add(job)
+        earlier = world.calls()
+        wait_until(lambda: all(call["ended_ms"] for call in earlier if call["job"] == job))
+        for number in range(action.count + 1):
+            if number:
+                self.repair(action, *["--detach"] * (number % 2))
+            sleep_ms(RECORDING_MS)
+            if not self._is_rerunning(job):
+                world.log("repair_round", job=job)
+
+    def _is_rerunning(self, job):
+        """Wait for a job's reruns, and return whether some are still pending."""
+        for _ in range(MAX_WAIT_MS // RECORDING_MS):
+            census = take_census(self._world)[job]
+            reruns = (one for one in self._world.calls() if one["job"] == job and one["seen_slot_ms"] != one["slot_ms"])
+            if not census["queued_ms"] and all(
+                (one["ended_ms"] or now_ms()) < now_ms() - RECORDING_MS for one in reruns
+            ):
+                return False
+            sleep_ms(RECORDING_MS)
+        return True
+
+    def cancel_rerun(self, action):
+        """Rerun the latest missing slot, and cancel that run as soon as it has started."""
+        self.rerun_latest(action)
+        self.cancel(action)
+
+    def purge(self, action):
+        self._call("purge", lambda store: store.purge(action.job), job=action.job)
+
+    def dismiss_failures(self, action):
+        job = action.job
+        self._call("dismiss_failures", lambda store: _run_command(store, "dismiss", job, "--all-failures"), job=job)
 
     def cancel(self, action):
         self._call("cancel", lambda store: store.cancel(action.job), job=action.job)

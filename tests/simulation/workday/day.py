@@ -12,6 +12,8 @@ from tests.simulation.workday.plan import CODE, HEARTBEAT_MS, Definition
 
 START_UP_MS = 1_500
 """An instance has loaded and registered its jobs this long after it has started."""
+TRIED = ("failed", "cancelled")
+"""The reasons of listed slots that did run."""
 POLL_MS = 2_000
 """Instances have seen an operator's action this long after it."""
 RECOVERY_MS = 3_500 + 2 * HEARTBEAT_MS
@@ -62,6 +64,11 @@ def source_of(job: str) -> str:
     return job.partition(":")[0] if ":" in job else CODE
 
 
+def work_of(attempt) -> int:
+    """Return the slot whose work an attempt does."""
+    return attempt.slot_ms if attempt.rerun_of_ms is None else attempt.rerun_of_ms
+
+
 def _paused_periods(entries):
     """Yield the periods that a series of stored pauses covers. Each lasts until its end or until it is replaced."""
     changes = [next(same) for _, same in groupby(entries, lambda entry: entry.pause)]
@@ -93,6 +100,7 @@ class Day:
         self.editions: dict[str, list[Edition]] = defaultdict(list)
         self.overrides: dict[str, list[Edition]] = defaultdict(list)
         self._pauses = {}
+        self._lost_records = {}
         self._read_instances()
         self._read_editions()
         self._read_overrides()
@@ -102,9 +110,15 @@ class Day:
         return self._entries[kind if job is None else (kind, job)]
 
     def work_done_ms(self, attempt):
-        """Return when an attempt's handler returned from its work, whatever the store recorded, or infinity."""
-        calls = (call for call in self.entries("call", attempt.job) if call.token == attempt.token)
-        return next((call.ended_ms for call in calls if call.has_returned), math.inf)
+        """Return when an attempt's handler returned from its work, whatever the store recorded, or infinity.
+
+        A handler that returns early has not done its work. But unless it was cancelled, it reports a success, which
+        counts if the store accepts it.
+        """
+        for call in (call for call in self.entries("call", attempt.job) if call.token == attempt.token):
+            if call.has_returned or (attempt.status == "success" and call.left_early not in (None, "cancelled")):
+                return call.ended_ms
+        return math.inf
 
     def _read_instances(self):
         current = {}
@@ -225,11 +239,23 @@ class Day:
         return records[max(0, len(earlier) - 1) :]
 
     def lost_records(self, job):
-        """Return (first slot, last slot, reason) for the slots that the store has shown as lost at any time."""
-        return {tuple(lost[:3]) for record in self.entries("record", job) for lost in record.lost}
+        """Return (first slot, last slot, reason) for the slots that the store has shown as lost at any time.
+
+        The same list takes the failures that leave the history. They are not lost.
+        """
+        if job not in self._lost_records:
+            ranges = {tuple(lost[:3]) for record in self.entries("record", job) for lost in record.lost}
+            self._lost_records[job] = {lost for lost in ranges if lost[2] not in TRIED}
+        return self._lost_records[job]
 
     def is_recorded_as_lost(self, job, slot_ms):
         return any(first_ms <= slot_ms <= last_ms for first_ms, last_ms, _ in self.lost_records(job))
+
+    def was_dropped(self, job, slot_ms, by_ms):
+        """Return whether a warning has said that a slot has left the list of missing work."""
+        return any(
+            one.at_ms <= by_ms and one.first_ms <= slot_ms <= one.last_ms for one in self.entries("dropped", job)
+        )
 
     def refusals(self, job, slot_ms):
         """Return (time, reason) for each time that the store refused a slot or stored a reason for skipping it."""

@@ -4,8 +4,9 @@ import io
 import threading
 from contextlib import redirect_stdout, suppress
 
+from tests.simulation.workday.census import take_census
 from tests.simulation.workday.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
-from tests.simulation.workday.world import now_ms, sleep_ms, to_ms
+from tests.simulation.workday.world import MAX_WAIT_MS, now_ms, sleep_ms, to_ms, wait_until
 from tests.support.virtual_stores import REAL_TIMEOUT_S
 
 KEPT_FAILURES = 100
@@ -13,25 +14,32 @@ QUIET_MS = 6_000
 """The queued reruns count as done once none has started for this long."""
 MAX_ROUNDS = 8
 """A job's queue is bounded, so a long list takes several commands."""
-MAX_WAIT_MS = 300_000
 
 
 def repair_everything(world, clients):
     world.is_evening = True
     world.log("evening")
-    _wait_until(lambda: all(call["ended_ms"] for call in _calls(world)))
-    usage = _usage_of_rerun()  # Release 0.4 lacks two of the flags.
+    wait_until(lambda: all(call["ended_ms"] for call in world.calls()))
+    usage = _usage_of_rerun()  # Release 0.4 lacks three of the flags.
+    take_census(world)
     for view in _overview(world):
         failed_ms = _kept_failures_ms(world, view.name) if "--all-failures" in usage else []
         world.log("listed", job=view.name, lost_count=sum(slots.count for slots in view.lost), failed_ms=failed_ms)
     of_failures = "--all-failures" if "--all-failures" in usage else "--failed"
-    clients.command("rerun", of_failures)
-    if "--follow" in usage and world.plan.seed >= FIRST_SMALL_SEED:  # On other days, some jobs have no instance.
-        _follow_lost_slots(world, clients)
+    if "--missing" in usage and world.plan.seed % 3:
+        repeated = [("--missing", "--yes", "--detach")]
+        _follow(world, clients, "--missing", "--yes")
     else:
-        _queue_lost_slots(world, clients)
+        repeated = [(of_failures,), ("--lost", "--yes")]
+        clients.command("rerun", of_failures)
+        if "--follow" in usage and world.plan.seed >= FIRST_SMALL_SEED:  # On other days, some jobs have no instance.
+            _follow(world, clients, "--lost", "--follow", "--yes")
+        else:
+            _queue_lost_slots(world, clients)
+    _rerun_cancelled_work(world, clients)
     world.log("repaired")
-    _ask_again(world, clients, of_failures)
+    _ask_again(world, clients, repeated)
+    take_census(world)
 
 
 def _usage_of_rerun():
@@ -50,12 +58,12 @@ def _kept_failures_ms(world, job):
     return [to_ms(run.rerun_of or run.slot) for run in kept if not (run.error or "").startswith("cancelled by ")]
 
 
-def _follow_lost_slots(world, clients):
-    thread = threading.Thread(target=clients.command, args=("rerun", "--lost", "--follow", "--yes"))
+def _follow(world, clients, *flags):
+    thread = threading.Thread(target=clients.command, args=("rerun", *flags))
     thread.start()
     thread.join(MAX_WAIT_MS / 1_000)
     if thread.is_alive():
-        raise TimeoutError("`rerun --lost --follow` did not end.")
+        raise TimeoutError(f"`rerun {' '.join(flags)}` did not end.")
     _wait_for_reruns(world)
 
 
@@ -68,18 +76,27 @@ def _queue_lost_slots(world, clients):
             break
 
 
+def _rerun_cancelled_work(world, clients):
+    """Name each listed slot whose last try was cancelled, because no bulk command reruns it."""
+    for job, census in take_census(world).items():
+        for slot_ms in world.cancelled_work_ms(job):
+            if slot_ms in census["failed_ms"] or any(first <= slot_ms <= last for first, last in census["lost"]):
+                clients.rerun_by_name(job, slot_ms)
+                _wait_for_reruns(world)
+
+
 def _count_lost(world):
     return sum(slots.count for view in _overview(world) for slots in view.lost)
 
 
-def _ask_again(world, clients, of_failures):
+def _ask_again(world, clients, commands):
     """Repeat the commands, and let leaselib choose a slot of each job. Nothing that is done may run again."""
     actions = [Action("rerun_latest", now_ms(), job=job) for job in world.records if job not in world.batch_jobs]
     threads = [threading.Thread(target=clients.rerun_latest, args=(action,)) for action in actions]
     for thread in threads:
         thread.start()
-    clients.command("rerun", of_failures)
-    clients.command("rerun", "--lost", "--yes")
+    for flags in commands:
+        clients.command("rerun", *flags)
     for thread in threads:
         thread.join()
     _wait_for_reruns(world)
@@ -92,20 +109,9 @@ def _overview(world):
     return overview(world.shared.store, timeout=REAL_TIMEOUT_S)
 
 
-def _calls(world):
-    return [entry for entry in world.journal if entry["kind"] == "call"]
-
-
 def _wait_for_reruns(world):
     def is_quiet():
-        return all(call["at_ms"] < now_ms() - QUIET_MS for call in _calls(world) if call["reason"] == "manual")
+        return all(call["at_ms"] < now_ms() - QUIET_MS for call in world.calls() if call["reason"] == "manual")
 
     sleep_ms(QUIET_MS)
-    _wait_until(is_quiet)
-
-
-def _wait_until(condition):
-    """Wait for a limited time. The checks report whatever is then left undone."""
-    deadline_ms = now_ms() + MAX_WAIT_MS
-    while not condition() and now_ms() < deadline_ms:
-        sleep_ms(700)
+    wait_until(is_quiet)

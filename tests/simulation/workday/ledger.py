@@ -12,12 +12,13 @@ The exemptions are:
   while the slot was waiting. Renewing an expired lease excuses no earlier slot, nor does a label such as `superseded`.
 - While running instances disagree, one with another schedule may pass the slots that only the newest schedule has.
   If no instance with the newest one is running, a claim may pass them too, but they must be accounted for by the end.
-- The oldest ranges of a full list.
+- The ranges that a warning names as dropped from a full list.
 """
 
 from itertools import pairwise
 from types import SimpleNamespace
 
+from tests.simulation.workday.day import TRIED, work_of
 from tests.simulation.workday.plan import DEFAULT_MAX_LATE_MS, JUST_DUE_MS, RECORDING_MS, Definition
 from tests.support.history import Violation
 
@@ -37,15 +38,36 @@ def check_ledger(day, job):
     yield from ledger.check_end(records[-1])
 
 
-def listed_slots(record):
-    """Return the slots that a record lists as lost. The inner slots of a range follow from its schedule."""
+def listed_slots(record, *, without=()):
+    """Return the slots in a record's ranges, except for some reasons. Inner slots follow from a range's schedule."""
     slots_ms = set()
-    for first_ms, last_ms, _, schedule in record.lost:
+    for first_ms, last_ms, _, schedule in (lost for lost in record.lost if lost[2] not in without):
         slots_ms |= {first_ms, last_ms}
         definition = Definition(*(schedule or record.schedule or [0]))
         if definition.interval_ms and definition.has_slot(first_ms) and definition.has_slot(last_ms):
             slots_ms.update(definition.slots(first_ms, last_ms))
     return slots_ms
+
+
+def is_skipped_by_pause(day, job, slot_ms, now_ms):
+    return any(
+        since_ms <= now_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms for since_ms, until_ms in day.pauses(job)
+    )
+
+
+def blocking_attempts(day, job, slot_ms, next_slot_ms, now_ms):
+    """Return the attempts of earlier runs that a slot has overlapped."""
+    claims = [one for one in day.entries("claim", job) if one.slot_ms == slot_ms]
+    refused_ms = [one.at_ms for one in claims if one.outcome == "overlap" and one.at_ms <= now_ms]
+
+    def blocks(attempt):
+        if any(since_ms <= slot_ms <= until_ms for since_ms, until_ms in attempt.leases):
+            return True
+        since_ms, until_ms = attempt.leases[0]
+        return slot_ms <= since_ms <= min(next_slot_ms, now_ms) or any(since_ms <= ms <= until_ms for ms in refused_ms)
+
+    attempts = () if day.may_overlap(job) else day.entries("attempt", job)
+    return [attempt for attempt in attempts if attempt.slot_ms < slot_ms <= attempt.ended_ms and blocks(attempt)]
 
 
 class _Ledger:
@@ -112,21 +134,9 @@ class _Ledger:
             return True
         if self._is_passed_by_rival(slot_ms, before, after):
             return True
-        for since_ms, until_ms in day.pauses(job):
-            if since_ms <= after.at_ms and since_ms - JUST_DUE_MS <= slot_ms < until_ms:
-                return True
-        return not day.may_overlap(job) and self._has_overlapped(slot_ms, slot_ms + before.schedule[0], after.at_ms)
-
-    def _has_overlapped(self, slot_ms, next_slot_ms, now_ms):
-        attempts = [one for one in self._day.entries("attempt", self._job) if one.slot_ms < slot_ms <= one.ended_ms]
-        if any(since_ms <= slot_ms <= until_ms for attempt in attempts for since_ms, until_ms in attempt.leases):
+        if is_skipped_by_pause(day, job, slot_ms, after.at_ms):
             return True
-        claims = [one for one in self._day.entries("claim", self._job) if one.slot_ms == slot_ms]
-        refused_ms = [one.at_ms for one in claims if one.outcome == "overlap" and one.at_ms <= now_ms]
-        return any(
-            slot_ms <= since_ms <= min(next_slot_ms, now_ms) or any(since_ms <= ms <= until_ms for ms in refused_ms)
-            for since_ms, until_ms in (attempt.leases[0] for attempt in attempts)
-        )
+        return bool(blocking_attempts(day, job, slot_ms, slot_ms + before.schedule[0], after.at_ms))
 
     def _is_passed_by_rival(self, slot_ms, before, after):
         """Return whether an instance whose schedule lacks the slot has started or recorded a later one of its own."""
@@ -140,15 +150,18 @@ class _Ledger:
         return is_rival and any(one.definition.has_slot(slot_ms) for one in running)
 
     def _may_be_unlisted(self, slot_ms, before, after):
-        if len(after.lost) == MAX_LOST_RANGES and slot_ms < after.lost[0][0]:
-            return True
         if not before.schedule[0] and after.schedule != before.schedule:  # A one-off has got a new time.
             return True
         for call in self._day.entries("client", self._job):
             if call.name == after.sender and call.method == "dismiss" and call.slot_ms in (None, slot_ms):
                 return True
-        reruns = [attempt for attempt in self._day.entries("attempt", self._job) if attempt.rerun_of_ms == slot_ms]
-        return any(self._day.work_done_ms(rerun) <= after.at_ms for rerun in reruns)
+            if call.name == after.sender and call.method == "dismiss_failures" and _has_failed(slot_ms, before):
+                return True
+        is_full = len(after.lost) >= MAX_LOST_RANGES
+        if is_full and self._day.was_dropped(self._job, slot_ms, after.at_ms + RECORDING_MS):
+            return True
+        tries = [one for one in self._day.entries("attempt", self._job) if work_of(one) == slot_ms]
+        return any(self._day.work_done_ms(attempt) <= after.at_ms for attempt in tries)
 
     def _was_repaired(self, slot_ms, by_ms):
         reruns = [attempt for attempt in self._day.entries("attempt", self._job) if attempt.rerun_of_ms == slot_ms]
@@ -157,6 +170,10 @@ class _Ledger:
     def _describe(self, slots_ms):
         others = f" (and {len(slots_ms) - 1} more, up to {max(slots_ms)})" if len(slots_ms) > 1 else ""
         return f"slot {min(slots_ms)}{others} of {self._job}"
+
+
+def _has_failed(slot_ms, record):
+    return any(first_ms <= slot_ms <= last_ms and reason in TRIED for first_ms, last_ms, reason, _ in record.lost)
 
 
 def _is_due(slot_ms, record):

@@ -28,6 +28,10 @@ FIRST_ROUGH_SEED = 1_000
 ROUGH_FAULTS = ("duplicate", "hold", "freeze")
 FIRST_SMALL_SEED = 2_000
 """From this seed on, days are small instead: one instance, a short history, and one incident after another."""
+FIRST_LIST_SEED = 3_000
+"""From this seed on, the incidents of small days put work on the list of missing work, or could take it off."""
+CENSUS_INTERVAL_MS = 14_300
+"""How often those days log the list. Other days do so only in the evening."""
 FULL_HISTORY = 10_000
 MAX_LAG_MS = 12_000
 """A held or duplicated request reaches the store at most this late."""
@@ -51,6 +55,8 @@ class Definition:
         work_ms: How long the handler runs.
         limit_ms: The value of `max_late` and `catch_up`, or None to leave them unset.
         may_overlap: Whether the job has `overlap="allow"`.
+        max_runtime_ms: The value of `max_runtime`.
+        max_attempts: The value of that option, or None to leave it unset.
     """
 
     interval_ms: int
@@ -58,6 +64,8 @@ class Definition:
     work_ms: int = 0
     limit_ms: int | None = None
     may_overlap: bool = False
+    max_runtime_ms: int | None = None
+    max_attempts: int | None = None
 
     def has_slot(self, time_ms: int) -> bool:
         if not self.interval_ms:
@@ -88,8 +96,8 @@ class Action:
     Attributes:
         job: A job in code, or a stored job named `<handler>:<name>`.
         definition: The job's new definition. For a stored job, `start_ms` counts from the call.
-        duration_ms: The length of an outage, a downtime, a removal or a pause.
-        count: The number of jobs in a batch.
+        duration_ms: The length of an outage, a downtime, a removal, a pause or a hang.
+        count: The number of jobs in a batch, or of repetitions.
         during: A job. The action waits until its handler is next called.
     """
 
@@ -125,6 +133,8 @@ class Plan:
 
 
 def make_plan(seed: int) -> Plan:
+    if seed >= FIRST_LIST_SEED:
+        return _list_day(seed)
     return _small_day(seed) if seed >= FIRST_SMALL_SEED else _busy_day(seed)
 
 
@@ -394,3 +404,116 @@ def _missed_first_slots(rng: Random, program: Program, job: str, at_ms: int) -> 
         Action("put_batch", at_ms + 20_000, job="digest:long", definition=long_run, count=program.workers),
         Action(rng.choice(("rerun_lost", "rerun_latest")), at_ms + rng.randrange(86_000, 96_000), job=creation.job),
     ]
+
+
+# Days for the list of missing work
+
+
+def _list_day(seed: int) -> Plan:
+    """Return a day with workers to spare, whose job `slow` outlasts its interval."""
+    rng = Random(f"list-{seed}")
+    slow = Definition(10_000, work_ms=rng.choice((7_000, 13_000, 26_000)))
+    in_code = {"tick": _list_job(rng), "report": _list_job(rng), "slow": slow}
+    stored = {"sync:steady": _list_job(rng), "mail:steady": replace(_list_job(rng), may_overlap=rng.random() < 1 / 2)}
+    program = Program("web", rng.choice((1, 1, 2)), 12, in_code, dict.fromkeys(("sync", "mail", "digest")))
+    actions = [Action("put_job", 1_000, job=job, definition=definition) for job, definition in stored.items()]
+    incidents = (_long_failure, _hang, _cancellations, _kill, _purge, _displacement, _expiring_one_off)
+    last = _scattered_failures if seed % 20 == 19 else _repeated_repairs
+    for incident in (*rng.sample(incidents, 4), last):
+        at_ms = max(action.at_ms + action.duration_ms for action in actions) + rng.randrange(25_000, 35_000)
+        actions += incident(rng, program, rng.choice(("tick", "report", *stored)), at_ms)
+    return Plan(
+        seed,
+        (program,),
+        tuple(sorted(actions, key=lambda action: action.at_ms)),
+        history_size=rng.choice((1, 2, 3, 5, 10)),
+        failure_rate=rng.choice((0, 0, 0.2)),
+        styles=("abortable", "plain", "watchful"),
+    )
+
+
+def _list_job(rng: Random) -> Definition:
+    job = replace(_small_job(rng), work_ms=rng.choice((1_500, 3_000, 6_000)))
+    return replace(job, max_runtime_ms=rng.choice((None, 8_000, 8_000)), max_attempts=rng.choice((None, 1, 1)))
+
+
+def _bulk_repair(rng: Random, job: str, at_ms: int) -> Action:
+    kinds = ("repair", "repair", "repair", "detached_repair", "detached_repair", "rerun_lost", "rerun_all_failures")
+    return Action(rng.choice(kinds), at_ms, job=job)
+
+
+def _long_failure(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let a job fail more often than its history holds. An operator repairs it, possibly too early, or gives up."""
+    duration_ms = rng.choice((70_000, 130_000))
+    reaction_ms = at_ms + duration_ms + rng.randrange(-30_000, 10_000)
+    dismissal = Action(rng.choice(("dismiss", "dismiss_failures")), reaction_ms, job=job)
+    reaction = rng.choice(([], [dismissal], [_bulk_repair(rng, job, reaction_ms)]))
+    return [Action("break_job", at_ms, job=job, duration_ms=duration_ms), *reaction]
+
+
+def _scattered_failures(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let every other slot of a job fail, until its list has no room for more ranges."""
+    creation = Action("put_job", at_ms, job="digest:flaky", definition=Definition(5_000, work_ms=100))
+    return [creation, Action("break_now_and_then", at_ms + 3_000, job=creation.job, duration_ms=5_000, count=125)]
+
+
+def _hang(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let a call ignore its timeout or its cancellation. An operator repairs the job before or after it returns."""
+    actions = [Action("hang", at_ms, job=job, duration_ms=90_000)]
+    if rng.random() < 1 / 3:
+        actions.append(Action("cancel", at_ms + 22_000, job=job))
+    if rng.random() < 2 / 3:
+        actions.append(_bulk_repair(rng, job, at_ms + rng.randrange(60_000, 80_000)))
+    return [*actions, _bulk_repair(rng, job, at_ms + 125_000)]
+
+
+def _cancellations(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Cancel a scheduled run, and a rerun that an earlier downtime or failure has made necessary."""
+    cause = rng.choice(("stop_program", "break_job"))
+    return [
+        Action("cancel", at_ms, job=job, during=job),
+        Action(cause, at_ms + 25_000, program.name, job, duration_ms=45_000),
+        Action("cancel_rerun", at_ms + 80_000, job=job),
+        _bulk_repair(rng, job, at_ms + 115_000),
+    ]
+
+
+def _kill(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Kill, stop or freeze instances during a run, which may be a rerun or an extra run."""
+    kind = rng.choice(("crash", "crash_program", "crash_program", "stop_program", "freeze", "freeze"))
+    fault = Action(kind, at_ms, program.name, duration_ms=rng.choice((500, LEASE_MS + 3_000, 45_000)), during=job)
+    request = rng.choice(([], [], [Action("run_now", at_ms, job=job)], [Action("detached_repair", at_ms, job=job)]))
+    return [fault, *request]
+
+
+def _purge(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Purge a job that has failed, while it runs or during a downtime."""
+    actions = [Action("break_job", at_ms, job=job, duration_ms=45_000), Action("purge", at_ms + 80_000, job=job)]
+    return actions + [Action("stop_program", at_ms + 45_000, program.name, duration_ms=60_000)] * (rng.random() < 1 / 2)
+
+
+def _displacement(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Start extra runs and reruns that nobody follows, so that slots come due during them."""
+    extra_runs = [Action("run_now", at_ms + rng.randrange(20_000), job=one) for one in (job, "slow")]
+    downtime = Action("stop_program", at_ms + 40_000, program.name, duration_ms=45_000)
+    return [*extra_runs, downtime, Action("detached_repair", at_ms + 100_000, duration_ms=30_000)]
+
+
+def _expiring_one_off(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let a one-off fail, be lost or be cancelled, and then outlive its retention."""
+    job = f"digest:once-{at_ms}"
+    cause = rng.choice(
+        [
+            Action("break_job", at_ms, job=job, duration_ms=30_000),
+            Action("stop_program", at_ms + 3_000, program.name, duration_ms=40_000),
+            Action("cancel", at_ms + 12_000, job=job),
+        ]
+    )
+    definition = Definition(0, 10_000, 8_000, limit_ms=4_000)
+    return [Action("put_expiring_job", at_ms, job=job, definition=definition, duration_ms=60_000), cause]
+
+
+def _repeated_repairs(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Lose a few slots of the slow job, and repair it several times."""
+    downtime = Action("stop_program", at_ms, program.name, duration_ms=30_000)
+    return [downtime, Action("repeat_repair", at_ms + 60_000, job="slow", count=2)]

@@ -17,9 +17,19 @@ from dataclasses import asdict, replace
 from functools import partialmethod
 from random import Random
 
+from tests.simulation.workday.census import DropWarnings, take_census
 from tests.simulation.workday.clients import Clients
 from tests.simulation.workday.evening import repair_everything
-from tests.simulation.workday.plan import CODE, DEFINING_ACTIONS, HEARTBEAT_MS, LEASE_MS, MAX_LAG_MS, make_plan
+from tests.simulation.workday.plan import (
+    CENSUS_INTERVAL_MS,
+    CODE,
+    DEFINING_ACTIONS,
+    FIRST_LIST_SEED,
+    HEARTBEAT_MS,
+    LEASE_MS,
+    MAX_LAG_MS,
+    make_plan,
+)
 from tests.simulation.workday.world import World, now_ms, options_of, sleep_ms, to_ms
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
@@ -38,13 +48,19 @@ class HandlerError(Exception):
 
 
 def work(ctx, work_ms, style):
-    """Spend time as a handler does that is `abortable`, also saves a `checkpoint`, or is a `plain` function."""
+    """Spend time as a handler does that is `abortable`, also saves a `checkpoint`, or is a `plain` function.
+
+    A `watchful` one returns as soon as it sees the abort signal. The result is then the abort's reason.
+    """
+    if style == "watchful":
+        return ctx.abort_reason if ctx.signal.wait(work_ms / 1_000) else None
     if style == "checkpoint":
         ctx.checkpoint(ctx.attempt)
     if style == "plain":
         sleep_ms(work_ms)
     else:
         ctx.sleep(work_ms / 1_000)
+    return None
 
 
 class Instance:
@@ -107,17 +123,23 @@ class Instance:
         source = ctx.job.partition(":")[0] if edition else CODE
         slot_ms = self._world.attempts[ctx.token]["slot_ms"]  # For a rerun, `ctx.slot` is the original slot.
         run = {"job": ctx.job, "slot_ms": slot_ms, "attempt": ctx.attempt, "reason": ctx.reason}
-        run |= {"token": ctx.token, "has_returned": False}
+        run |= {"token": ctx.token, "has_returned": False, "left_early": None}
         call = self._log("call", source=source, edition=edition, seen_slot_ms=to_ms(ctx.slot), ended_ms=None, **run)
         if ctx.job in self._world.batch_jobs:
             self._world.last_activity_ms = now_ms() + work_ms
         plan = self._world.plan
         rng = Random(f"{plan.seed}-{ctx.job}-{slot_ms}")
-        fails = rng.random() < plan.failure_rate or ctx.job in self._world.broken_jobs
+        fails = rng.random() < plan.failure_rate and ctx.job not in self._world.fixed_jobs
+        fails |= ctx.job in self._world.broken_jobs
+        style = rng.choice(plan.styles)
+        if ctx.job in self._world.hangs_ms:
+            work_ms, style = self._world.hangs_ms.pop(ctx.job), "plain"
         try:
-            work(ctx, EVENING_WORK_MS if self._world.is_evening else work_ms, rng.choice(plan.styles))
+            call["left_early"] = work(ctx, EVENING_WORK_MS if self._world.is_evening else work_ms, style)
         finally:
             call["ended_ms"] = now_ms()
+        if call["left_early"]:
+            return
         if fails and not self._world.is_evening:
             raise HandlerError
         call["has_returned"] = True
@@ -214,6 +236,14 @@ class Actions:
         sleep_ms(action.duration_ms)
         self._world.broken_jobs.discard(action.job)
 
+    def break_now_and_then(self, action):
+        for _ in range(action.count):
+            self.break_job(action)
+            sleep_ms(action.duration_ms)
+
+    def hang(self, action):
+        self._world.hangs_ms[action.job] = action.duration_ms
+
     def freeze(self, action):
         name = self._instances[action.program][0].name
         self._world.log("outage", instance=name, ended_ms=now_ms() + action.duration_ms)
@@ -276,11 +306,20 @@ class Actions:
         self._programs[program.name] = replace(program, jobs={job: one for job, one in jobs.items() if one is not None})
 
 
+def take_censuses(world):
+    while not world.is_evening:
+        take_census(world)
+        sleep_ms(CENSUS_INTERVAL_MS)
+
+
 def run_day(plan, store_arguments):
     world = World(plan, store_arguments)
     logging.getLogger("leaselib").addHandler(ErrorLog(world))
+    logging.getLogger("leaselib").addHandler(DropWarnings(world))
     clients = Clients(world)
     actions = Actions(world, clients)
+    if plan.seed >= FIRST_LIST_SEED:
+        threading.Thread(target=take_censuses, args=(world,)).start()
     threads = []
     for action in plan.actions:
         sleep_ms(action.at_ms - now_ms())

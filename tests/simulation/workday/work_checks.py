@@ -7,6 +7,7 @@ import math
 from collections import defaultdict
 from itertools import combinations, pairwise
 
+from tests.simulation.workday.day import TRIED, work_of
 from tests.simulation.workday.ledger import listed_slots
 from tests.simulation.workday.plan import RECORDING_MS
 from tests.support.history import Violation
@@ -19,7 +20,7 @@ def check_work(day, job):
     for call in day.entries("call", job):
         attempt = attempts[call.token]
         tries[call.seen_slot_ms].append(attempt)
-        if call.has_returned and call.ended_ms <= repaired.at_ms:
+        if day.work_done_ms(attempt) <= repaired.at_ms:
             done.add(call.seen_slot_ms)
     for slot_ms, of_slot in tries.items():
         yield from _check_repeats(day, f"slot {slot_ms} of {job}", of_slot)
@@ -32,7 +33,7 @@ def _check_repeats(day, subject, attempts):
         if any(since_ms <= later.at_ms < until_ms for since_ms, until_ms in earlier.leases):
             yield Violation("S44", f"{subject} ran twice at once, from {earlier.at_ms} and from {later.at_ms}")
         elif earlier.status == "success" or _could_report_its_work(day, earlier, later.at_ms):
-            client = _client_of(day, later)
+            client = client_of(day, later)
             if client is None or client.method != "run":  # Otherwise an operator has named the slot.
                 cause = " ".join(getattr(client, "arguments", [client.method])) if client else "no client"
                 repeat = f"ran again at {later.at_ms} for {cause}"
@@ -51,7 +52,7 @@ def _could_report_its_work(day, attempt, by_ms):
     return any(until_ms - since_ms >= RECORDING_MS for since_ms, until_ms in periods)
 
 
-def _client_of(day, attempt):
+def client_of(day, attempt):
     """Return the client's call that requested an attempt's run, or None."""
     request_id = day.first_win(attempt.job, attempt.slot_ms).request_id
     sender = next((one.sender for one in day.entries("request", attempt.job) if one.id == request_id), None)
@@ -66,11 +67,11 @@ def _check_repairs(day, listed, done):
     if not has_instance or records[-1].schedule is None or any(end_ms > listed.at_ms for _, end_ms in day.pauses(job)):
         return
     lost = listed_slots(records[0])
-    if listed.lost_count < len(lost):
-        yield Violation("L23", f"{job} had {len(lost)} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
+    if listed.lost_count < (count := len(listed_slots(records[0], without=TRIED))):
+        yield Violation("L23", f"{job} had {count} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
     failed = {slot_ms for slot_ms in listed.failed_ms if not _was_withdrawn(day, job, slot_ms)}
     failed -= _needing_no_repair(day, job, records[-1].schedule)
-    for kind, slots_ms in (("lost", lost), ("failed", failed - _dismissed_slots(day, job))):
+    for kind, slots_ms in (("lost", lost), ("failed", failed - set(dismissed_slots(day, job)))):
         if missing := sorted(slots_ms - done):
             yield Violation("L23", f"the {kind} slots {missing[:5]} of {job} have not succeeded after the bulk repairs")
 
@@ -105,8 +106,16 @@ def _was_withdrawn(day, job, slot_ms):
     return False
 
 
-def _dismissed_slots(day, job):
-    """Return the lost slots that an operator has given up, even if a rerun of them has failed."""
+def dismissed_slots(day, job):
+    """Return when operators gave up each slot: one that a dismissal took off the lost list, or any earlier failure."""
+    dismissed_ms = {}
     senders = {call.name for call in day.entries("client", job) if call.method == "dismiss"}
-    writes = [(before, after) for before, after in pairwise(day.entries("record", job)) if after.sender in senders]
-    return {slot_ms for before, after in writes for slot_ms in listed_slots(before) - listed_slots(after)}
+    for before, after in pairwise(day.entries("record", job)):
+        if after.sender in senders:
+            dismissed_ms |= dict.fromkeys(listed_slots(before) - listed_slots(after), after.at_ms)
+    for call in day.entries("client", job):
+        if call.method == "dismiss_failures":
+            for attempt in day.entries("attempt", job):
+                if attempt.status != "success" and attempt.ended_ms <= call.ended_ms:
+                    dismissed_ms.setdefault(work_of(attempt), call.at_ms)
+    return dismissed_ms

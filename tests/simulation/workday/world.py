@@ -13,8 +13,10 @@ from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
 from tests.support.virtual_threads import KERNEL, START_S
 
 START_MS = START_S * 1_000
-RECORD_WRITES = ("ClaimRequest", "UpdateJobMetadata", "DeleteExpiredJob")
+MAX_WAIT_MS = 300_000
+RECORD_WRITES = ("ClaimRequest", "UpdateJobMetadata", "DeleteExpiredJob", "Purge")
 """The requests that can change what a `record` entry shows."""
+RUN_DELETIONS = ("ClaimRequest", "DeleteExpiredJob", "Purge")
 
 
 def now_ms():
@@ -33,10 +35,21 @@ def sleep_ms(duration_ms):
     time.sleep(max(0, duration_ms) / 1_000)
 
 
+def wait_until(condition, interval_ms=700):
+    """Wait for a limited time. The checks report whatever is then left undone."""
+    deadline_ms = now_ms() + MAX_WAIT_MS
+    while not condition() and now_ms() < deadline_ms:
+        sleep_ms(interval_ms)
+
+
 def options_of(definition):
     options = {"overlap": "allow"} if definition.may_overlap else {}
     if definition.limit_ms is not None:
         options |= dict.fromkeys(("max_late", "catch_up"), definition.limit_ms / 1_000)
+    if definition.max_runtime_ms is not None:
+        options["max_runtime"] = definition.max_runtime_ms / 1_000
+    if definition.max_attempts is not None:
+        options["max_attempts"] = definition.max_attempts
     return options
 
 
@@ -50,6 +63,8 @@ class World:
         records: The latest `record` entry of each job.
         attempts: The `attempt` entry of each token that has won. Its `leases` are the periods of a live lease.
         broken_jobs: The jobs whose handlers fail.
+        fixed_jobs: The jobs whose handlers no longer fail at random.
+        hangs_ms: For a job, how long its next call ignores every signal.
         on_win: For a job, a function to call when its next claim has won, before the response is sent.
         is_evening: Whether the final repairs have begun. From then on, every handler succeeds quickly.
     """
@@ -64,6 +79,8 @@ class World:
         self.records = {}
         self.attempts = {}
         self.broken_jobs = set()
+        self.fixed_jobs = set()
+        self.hangs_ms = {}
         self.on_win = {}
         self.is_evening = False
         self._store_arguments = store_arguments
@@ -74,6 +91,9 @@ class World:
         entry = {"kind": kind, "at_ms": now_ms(), **fields}
         self.journal.append(entry)
         return entry
+
+    def calls(self):
+        return [entry for entry in self.journal if entry["kind"] == "call"]
 
     def schedule_of(self, definition):
         """Return a definition's schedule, and remember the text by which the store knows it."""
@@ -98,8 +118,8 @@ class World:
             return self.faults[fault] and rng.random() < 1 / 2
 
         def deliver(requests, execute):
-            if self.plan.history_size < FULL_HISTORY:  # A claim may trim runs that the checks need.
-                self._observe_runs({one.job for one in requests if type(one).__name__ == "ClaimRequest"})
+            if self.plan.history_size < FULL_HISTORY:  # These requests may delete runs that the checks need.
+                self._observe_runs({one.job for one in requests if type(one).__name__ in RUN_DELETIONS})
             return [response for part in _split(requests) for response in self._observe(name, part, execute(part))]
 
         def deliver_late(requests):
@@ -201,6 +221,13 @@ class World:
             "is_hidden": "removed" in metadata or None,
             "reported_ms": _times([metadata.get("reported")])[0],
         }
+
+    def cancelled_work_ms(self, job):
+        """Return the slots whose last try was cancelled."""
+        self._observe_runs([job])
+        runs = [run for (name, _), run in sorted(self._runs.items()) if name == job]
+        last_tries = {to_ms(run.rerun_of or run.slot): run for run in runs}
+        return [slot_ms for slot_ms, run in last_tries.items() if (run.error or "").startswith("cancelled by ")]
 
     def log_runs(self):
         self.shared.set_server_clock()

@@ -66,6 +66,10 @@ INVARIANTS = {
     "S42": "A write that moves a job's due time past a slot holds its run, skip or loss, or is a named exemption.",
     "S43": "A slot leaves the list of lost slots only when a rerun has done its work or an operator has dismissed it.",
     "S44": "A slot never runs twice at once, and is not rerun after its work is done unless an operator names it.",
+    "S45": "Each slot has succeeded, is listed, was dismissed, was skipped by a pause or behind another slot's work, "
+    "or was dropped with a warning. The first slot during a rerun or an extra run is not skipped.",
+    "S46": "A bulk repair reruns no slot whose last try was cancelled, or whose call is known to hang.",
+    "S47": "While its calls succeed, a repair does not make a job's list of missing work longer.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",
