@@ -17,7 +17,9 @@ _SHELL_WORDS = re.compile(
 )
 _LITERAL_TEXT = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\(\(.*?\)\)|(?<!\S)#.*""")
 _BACKGROUND = re.compile(r"(?<![&<>|])&(?![&>])(?!.*\bwait\b)")
-_DATE_TEST = re.compile(r"(?:\[|test\s)[^;&|]*(?:\$\(|`)\s*date\b[^;&|]*&&(?!.*\|\|)")
+_DATE_TEST = re.compile(
+    r"(?:^|[;&])\s*(?:[\w/]*/)?(?:\[|test\s)[^;&|]*(?:\$\(|`)\s*(?:[\w/]*/)?date\b[^;&|]*&&(?!.*\|\|)"
+)
 _TYPOGRAPHIC = re.compile("[\xa0\u200b\u202f\u2018\u2019\u201c\u201d\u201e]|(?<= )[\u2013\u2014\u2212](?=\\w)")
 
 
@@ -44,7 +46,7 @@ def command_warnings(job: JobLine, variables: Mapping[str, str]) -> Iterator[str
     command, _ = split_input(job.text)
     if "%" in re.sub(r"\\.", "", job.text):
         yield r"The command ends at the first %, and the rest is its input. For a literal percent sign, write \%."
-    if _DATE_TEST.match(command):
+    if _DATE_TEST.search(command):
         yield (
             "The run fails whenever this test of the date is false, and a later repair would repeat the command. Write "
             "`TEST || exit 0; COMMAND`, or use a schedule such as `0 9 * * mon#1` or `0 9 L * *`."
