@@ -142,19 +142,26 @@ class Store:
         """Create or edit a stored job. Any instance that has the handler can run it.
 
         Once this method returns, no run starts under an earlier definition. A run that has started keeps its
-        arguments, also after a takeover.
+        arguments, also after a takeover. Of concurrent calls for one name, the one that commits last wins.
+
+        A job's slots only move forward, even if it was deleted in between. If a one-off's new time is before its latest
+        run, `ctx.slot` is the millisecond after that run's slot. A finished one-off does not run again for the same
+        time, even without its fraction of a second.
 
         Args:
             name: The job's name.
-            handler: The name of a function that instances register with `Scheduler.handler`.
-            schedule: An `At`, `Every` or `Cron`.
-            kwargs: The handler's keyword arguments: JSON values of at most 16 KiB in total.
-            retention: How long the job and its runs are kept after its last slot, in seconds or as a timedelta.
+            handler: The name of a function that instances register with `Scheduler.handler`. The options `around`,
+                `ping` and `covers_missed` are set there, and `run_on_start` does not apply.
+            schedule: An `At`, `Every` or `Cron`. Its time zone defaults to UTC, whatever a scheduler's `tz` is.
+            kwargs: The handler's keyword arguments: JSON values of at most 16 KiB in total. A tuple arrives as a list.
+            retention: How long the job and its runs are kept after its last slot, in seconds or as a timedelta. If
+                its work is missing, they are kept for up to 30 more days.
             paused: True pauses the job in the same step until it is resumed, also beyond the end of a timed pause or
                 a pause of all jobs. False resumes it. By default an edit leaves a pause as it is.
             replace: If False, create the job only if there is no stored job of that name.
             connection: On SQLite and PostgreSQL, a connection to the store's database. The change then commits or
                 rolls back with that connection's transaction, and the connection's own timeouts and exceptions apply.
+                A change locks an existing job until the transaction ends.
             timeout: The time limit in seconds for each round trip, and for waiting while others change the job.
             **options: Job options that override the handler's, such as `max_late` and `max_attempts`.
 
@@ -212,7 +219,8 @@ class Store:
     ) -> Iterator[StoredJob]:
         """Iterate over the stored jobs that meet all given conditions, reading them in batches as needed.
 
-        It is safe to edit or delete the jobs while iterating. A malformed job is skipped with a warning.
+        It is safe to edit or delete the jobs while iterating. A malformed job is skipped with a warning. The search is
+        fastest with `prefix`, with `state`, or with both `handler` and `due_before`.
 
         Args:
             handler: The name of the jobs' handler.

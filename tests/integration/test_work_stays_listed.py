@@ -388,3 +388,13 @@ def test_put_that_makes_a_job_a_one_off_names_the_failures_that_it_drops(site, c
     site.until(1.5)
     site.store.put_job("job", "send", At(site.slot(3)))
     assert lost_slots.describe([], [to_ms(site.slot(1))]) in caplog.text
+
+
+def test_one_off_in_code_runs_once_however_often_and_late_its_program_starts(site, caplog):
+    job = ("job", At(site.slot(1)), job_options({"catch_up": "7d"}))
+    for days in (1, 8, 40, 400):
+        site.world.advance(days * DAY_MS)
+        site.instance = site.world.polling_instance(job, name=f"after-{days}-days")
+        site.world.advance(5_000)
+        site.clean_up(DAY_MS)
+        assert (site.calls, site.failed, site.lost, site.view.needs_rerun, caplog.messages) == ([1], [], [], False, [])
