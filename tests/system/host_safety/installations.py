@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.support.programs import require_program, skip_missing
 from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES
-from tests.system.host_safety.site import CHECKOUT, Site
+from tests.system.host_safety.site import Site
 
 
 @contextlib.contextmanager
@@ -20,9 +20,9 @@ def apache_site(style, daemon_options="", **site_options):
     packages = "django asgiref sqlparse" if style == "django" else "flask werkzeug jinja2 markupsafe itsdangerous"
     with tempfile.TemporaryDirectory() as name:
         site = Site(Path(name), style, **site_options)
-        for package in ("leaselib", "tenacity", "blinker", "click", *packages.split()):
-            source = Path(importlib.util.find_spec(package).origin).parent
-            shutil.copytree(source, site.folder / package, ignore=shutil.ignore_patterns("docs", "*.po"))
+        specs = map(importlib.util.find_spec, ["tenacity", "blinker", "click", *packages.split()])
+        for source in (site.checkout / "leaselib", *(Path(spec.origin).parent for spec in specs)):
+            shutil.copytree(source, site.folder / source.name, ignore=shutil.ignore_patterns("docs", "*.po"))
         (site.folder / "shop.wsgi").write_text("from web import app as application")
         config = APACHE_CONFIG.replace("WSGIDaemonProcess shop", f"WSGIDaemonProcess shop {daemon_options}")
         config += "WSGIScriptAlias / {folder}/shop.wsgi process-group=shop application-group=%{{GLOBAL}}"
@@ -37,4 +37,4 @@ def apache_site(style, daemon_options="", **site_options):
 def bundle(site):
     """Build `dist/single/single` in the site's folder."""
     unused = [f"--exclude-module={name}" for name in ("django", "redis", "psycopg", "sqlalchemy", "rich", "alembic")]
-    site.run_without_jobs("-m", "PyInstaller", "--log-level=ERROR", f"--paths={CHECKOUT}", *unused, "single.py")
+    site.run_without_jobs("-m", "PyInstaller", "--log-level=ERROR", f"--paths={site.checkout}", *unused, "single.py")

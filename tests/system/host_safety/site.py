@@ -22,6 +22,7 @@ CHECKOUT = Path(leaselib.__file__).parents[1]
 class Site:
     def __init__(self, folder, style, apps="", programs=PROGRAMS, checkout=CHECKOUT):
         self.folder = folder
+        self.checkout = checkout
         self.port = free_port()
         for name, source in {**programs, "facts": "", "log": ""}.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
