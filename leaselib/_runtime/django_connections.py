@@ -15,6 +15,9 @@ from typing import Any
 from leaselib._process import detection
 from leaselib._util.logs import get_logger
 
+_CACHES_WITH_SHARED_POOLS = ("django_redis.", "django_valkey.")
+"""With `CLOSE_CONNECTION`, closing one of these also disconnects the other threads."""
+
 _log = get_logger("leaselib.engine")
 
 
@@ -25,21 +28,21 @@ def uses_django() -> bool:
 
 
 def close_stale_django_connections() -> None:
-    """Close this thread's broken or expired database connections, as Django does between requests."""
-    close = getattr(sys.modules.get("django.db"), "close_old_connections", None)
-    if close is not None:
-        with _logging_errors():
-            if uses_django() and not _is_thread_of_test():
-                _leave_tenants()
-                sys.modules["django.db"].reset_queries()  # Under DEBUG, each connection keeps its last 9,000 queries.
-                close()
+    """Give this thread's next call new connection objects, which hold no state such as a tenant.
 
-
-def _leave_tenants() -> None:
-    """Return to the public schema. django-tenants keeps its tenant on the thread's connection, even a closed one."""
-    for connection in sys.modules["django.db"].connections.all(initialized_only=True):
-        if hasattr(connection, "set_schema_to_public"):
-            connection.set_schema_to_public()
+    Only a connection that `CONN_MAX_AGE` keeps open stays, as it does between requests, and only with one of Django's
+    own backends, whose state is known.
+    """
+    db: Any = sys.modules.get("django.db")
+    with _logging_errors():
+        if not hasattr(db, "close_old_connections") or not uses_django() or _is_thread_of_test():
+            return
+        db.close_old_connections()
+        db.reset_queries()  # Under DEBUG, each connection keeps its last 9,000 queries.
+        for connection in db.connections.all(initialized_only=True):
+            if connection.connection is None or not type(connection).__module__.startswith("django."):
+                del db.connections[connection.alias]
+                connection.close()
 
 
 def close_django_connections() -> None:
@@ -50,7 +53,7 @@ def close_django_connections() -> None:
             databases.close_all()
     for cache in cache_clients().values():
         with _logging_errors():
-            if not type(cache).__module__.startswith("django_redis."):  # Its pools belong to the whole process.
+            if not any(base.__module__.startswith(_CACHES_WITH_SHARED_POOLS) for base in type(cache).__mro__):
                 cache.close()
             _disconnect_redis(cache)
 

@@ -6,7 +6,12 @@ import sys
 from collections.abc import Callable
 from contextvars import Context
 
-from leaselib._runtime.django_connections import cache_clients, own_thread_for_async_queries, use_cache_clients
+from leaselib._runtime.django_connections import (
+    cache_clients,
+    own_thread_for_async_queries,
+    use_cache_clients,
+    uses_django,
+)
 from leaselib._runtime.flask_contexts import call_and_pop_contexts
 
 
@@ -27,5 +32,9 @@ def call_isolated(function: Callable[..., object], *arguments: object) -> None:
 
 
 def _call_in_django(function: Callable[..., object], *arguments: object) -> None:
+    """Begin with the state that a management command has. Django sets the URLs' prefix only for those and requests."""
+    set_script_prefix = getattr(sys.modules.get("django.urls.base"), "set_script_prefix", None)
+    if set_script_prefix is not None and uses_django():
+        set_script_prefix(sys.modules["django.conf"].settings.FORCE_SCRIPT_NAME or "/")
     with own_thread_for_async_queries():
         call_and_pop_contexts(function, *arguments)

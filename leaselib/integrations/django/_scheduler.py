@@ -10,8 +10,6 @@ import tempfile
 from pathlib import Path
 
 from django.apps import apps
-from django.conf import settings as django_settings
-from django.urls import set_script_prefix
 
 from leaselib import MemoryStore, Store, open_store
 from leaselib._process import detection
@@ -27,7 +25,7 @@ class ProjectScheduler(HostedScheduler):
     def __init__(self, settings: ProjectSettings) -> None:
         self.settings = settings
         self._url = settings.url
-        super().__init__(settings.url, _prepare_call, settings.options)
+        super().__init__(settings.url, _wait_for_apps, settings.options)
         self.configured_store = super().store  # Unlike `store`, this stays the same in tests.
         self._suggest_program(["python", "manage.py", "leaselib"])
 
@@ -62,13 +60,9 @@ class ProjectScheduler(HostedScheduler):
             store.jobs()  # Create the tables. Commands refuse a store that does not exist.
 
 
-def _prepare_call() -> contextlib.AbstractContextManager[None]:
-    """Delay a handler or listener until all applications are ready, including those listed after leaselib.
-
-    Then set the prefix of its URLs, which Django does only for requests and for a command's main thread.
-    """
+def _wait_for_apps() -> contextlib.AbstractContextManager[None]:
+    """Delay a handler or listener until all applications are ready, including those listed after leaselib."""
     apps.ready_event.wait()
-    set_script_prefix(django_settings.FORCE_SCRIPT_NAME or "/")
     return contextlib.nullcontext()
 
 

@@ -1,0 +1,119 @@
+"""Each call begins with the state that a management command has, and closes only what belongs to it."""
+
+import json
+
+import pytest
+
+from tests.support.redis_servers import RedisServer
+from tests.support.web import Project
+
+pytestmark = [pytest.mark.system, pytest.mark.extended]
+
+BACKEND = """
+from django.db.backends.sqlite3 import base
+
+class DatabaseWrapper(base.DatabaseWrapper):
+    tenant = "public"  # As in django-tenants, closing the connection does not reset it.
+"""
+CACHE = """
+from django.core.cache.backends.locmem import LocMemCache
+
+class Client:
+    def __getattr__(self, name):  # As in diskcache.
+        raise AssertionError(name)
+
+class Cache(LocMemCache):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._cache = Client()
+"""
+PROGRAM = """
+import asyncio, json, logging, queue, sys
+import django
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from leaselib import At, Scheduler
+from tests.support.waiting import until
+
+def database(engine):
+    return {"ENGINE": engine, "NAME": "shop.db", "CONN_MAX_AGE": int(sys.argv[1])}
+
+settings.configure(
+    DEBUG=True, FORCE_SCRIPT_NAME="/shop", MEDIA_URL="media/", CACHES={"default": {"BACKEND": "cache.Cache"}},
+    DATABASES={"default": database("django.db.backends.sqlite3"), "tenants": database("backend")},
+)
+django.setup()
+from django.core.cache import caches
+from django.db import connections
+from django.urls import get_script_prefix, set_script_prefix
+
+scheduler, states, async_connections, errors = Scheduler("memory://", max_workers=1), queue.Queue(), [], []
+logging.getLogger("leaselib.engine").addFilter(errors.append)
+
+def connect():
+    connections["default"].ensure_connection()
+    async_connections.append(connections["default"])
+
+def observe_and_change(*_):
+    state = [connections["tenants"].tenant, len(connections["default"].queries)]
+    state += [get_script_prefix(), settings.MEDIA_URL]
+    connections["tenants"].tenant = "customer"
+    for connection in connections.all():
+        connection.cursor().execute("SELECT 1")
+    caches["default"]
+    set_script_prefix("/other")
+    asyncio.run(sync_to_async(connect)())
+    states.put(state)
+
+scheduler.handler("work")(lambda: observe_and_change())
+scheduler.on("success", observe_and_change)
+for number in range(5):
+    scheduler.put_job(f"job{number}", "work", At(scheduler.store.now()))
+with scheduler:
+    print(json.dumps([states.get(timeout=30) for _ in range(10)]))
+    until(lambda: not any(one.connection for one in async_connections), "the async ORM's connections to close")
+assert not errors, errors
+"""
+SHARED_POOL = """
+import queue, sys
+import django
+from django.conf import settings
+from leaselib import Scheduler
+from tests.support.waiting import until
+
+settings.configure(CACHES={"default": {
+    "BACKEND": "django_redis.cache.RedisCache", "LOCATION": sys.argv[1], "OPTIONS": {"CLOSE_CONNECTION": True}
+}})
+django.setup()
+from django_redis import get_redis_connection
+
+scheduler, outcomes = Scheduler("memory://", catch_up=0), queue.Queue()
+scheduler.every(days=300, name="waits")(lambda: get_redis_connection().blpop("reply", 30))
+scheduler.every(days=300, name="ends")(lambda: get_redis_connection().ping())
+scheduler.on("success", outcomes.put)
+scheduler.on("failed", outcomes.put)
+with scheduler:
+    scheduler.run_now("waits")
+    until(lambda: get_redis_connection().info()["blocked_clients"])
+    for _ in range(2):
+        scheduler.run_now("ends")
+        assert outcomes.get(timeout=30).job == "ends"
+    get_redis_connection().rpush("reply", 1)
+    assert outcomes.get(timeout=30).name == "success"
+"""
+
+
+@pytest.mark.parametrize("max_age", [0, 600])
+def test_handlers_and_listeners_inherit_nothing_from_earlier_calls(tmp_path, max_age):
+    project = Project(tmp_path)
+    for name, text in {"program.py": PROGRAM, "backend/base.py": BACKEND, "cache.py": CACHE}.items():
+        project.write(name, text)
+    assert json.loads(project.run("program.py", str(max_age))) == [["public", 0, "/shop/", "/shop/media/"]] * 10
+
+
+@pytest.mark.long
+def test_end_of_a_job_leaves_a_cache_pool_to_the_other_threads(tmp_path):
+    project = Project(tmp_path)
+    project.write("program.py", SHARED_POOL)
+    with RedisServer() as cache:
+        assert project.run("program.py", f"redis://127.0.0.1:{cache.port}") == ""
