@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import FrameType
+from typing import Any
 
 from leaselib._process import detection, shutdown
 from leaselib._util import clock, threads
@@ -174,27 +175,24 @@ def install_sigterm_handler() -> None:
         if _has_default_action(number):
             SignalHook(number, GracefulShutdown(number))
     current = signal.getsignal(signal.SIGTERM)
-    if callable(current) and _is_uvicorn_handler(current) and hasattr(signal, "pthread_sigmask"):
-        _wrap_uvicorn_handler(current)
+    if callable(current) and getattr(current, "__module__", None) == "uvicorn.server":
+        _stop_within_uvicorn_shutdown(getattr(current, "__self__", None), SignalHook(signal.SIGTERM, current))
 
 
-def _is_uvicorn_handler(handler: SignalHandler) -> bool:
-    return getattr(handler, "__module__", None) == "uvicorn.server"
+def _stop_within_uvicorn_shutdown(server: Any, sigterm: SignalHook) -> None:
+    """Stop the schedulers while uvicorn still handles SIGTERM. Afterwards, it lets the signal end the process."""
+    if (shut_down := getattr(server, "shutdown", None)) is None:
+        return
 
+    async def shut_down_and_stop(*arguments: object, **options: object) -> None:
+        await shut_down(*arguments, **options)
+        # A worker of uvicorn ends with its server, and its parent may send SIGTERM at any moment.
+        if sigterm.received or detection.multiprocessing_process() is not None:
+            stopping = threads.spawn("stop", shutdown.stop_all_schedulers)
+            while stopping.is_alive():
+                await sys.modules["asyncio"].sleep(EXIT_POLL_INTERVAL_S)
 
-def _wrap_uvicorn_handler(uvicorn_handler: SignalHandler) -> None:
-    """Defer the SIGTERM that uvicorn raises again after its own shutdown until the schedulers have stopped."""
-
-    def block_and_forward(number: int, frame: FrameType | None) -> None:
-        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-        shutdown.at_main_thread_exit(stop_and_unblock)
-        uvicorn_handler(number, frame)
-
-    def stop_and_unblock() -> None:
-        shutdown.stop_all_schedulers()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
-
-    SignalHook(signal.SIGTERM, block_and_forward)
+    server.shutdown = shut_down_and_stop
 
 
 def _in_main_thread() -> bool:
