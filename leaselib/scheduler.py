@@ -339,6 +339,7 @@ class Scheduler(ForeignMethodHints):
             if runtime := self._launcher.runtime:
                 runtime.add_job(_to_code_job(validated))
         self._log_warnings(validated)
+        self._process.report_if_workers_miss(f"the job {name!r}")
         return func
 
     def _log_warnings(self, validated: ValidatedJob) -> None:
@@ -380,6 +381,7 @@ class Scheduler(ForeignMethodHints):
             self._snapshot = None
             if runtime := self._launcher.runtime:
                 runtime.remove_job(name)
+        self._process.report_if_workers_miss(f"the removal of job {name!r}")
 
     @overload
     def on(self, event: EventName, func: L) -> L: ...
@@ -467,6 +469,7 @@ class Scheduler(ForeignMethodHints):
                 self._application.handlers[name] = handler
                 if runtime := self._launcher.runtime:
                     runtime.add_handler(handler)
+            self._process.report_if_workers_miss(f"the handler {name!r}")
             return func
 
         return register
@@ -945,6 +948,9 @@ class Scheduler(ForeignMethodHints):
 
     def _after_fork(self) -> None:
         self._process.after_fork()
+
+    def _has_work_to_lose(self) -> bool:
+        return self._process.has_work_to_lose()
 
     def _leave_jobs_to_workers(self) -> None:
         self._process.leave_jobs_to_workers()

@@ -132,6 +132,13 @@ def is_master() -> bool:
     return _master_pid == os.getpid() or _is_gunicorn_master() or _is_uwsgi_master() or is_fork_server()
 
 
+def has_forked_workers() -> bool:
+    """Return whether this is a server's master that has forked at least one worker."""
+    if _is_uwsgi_master():  # It forks without running Python's hooks.
+        return any(worker["pid"] not in (0, os.getpid()) for worker in sys.modules["uwsgi"].workers())
+    return _master_pid == os.getpid()
+
+
 def mark_master() -> None:
     """Record that a server has forked this process. If a script starts the server, nothing reveals that earlier."""
     global _master_pid  # noqa: PLW0603

@@ -1,16 +1,14 @@
-"""Extend gunicorn's server hooks in a worker. Its settings are a copy, so no other process changes."""
+"""Keep a gunicorn worker from cutting off jobs. Its settings are a copy, so no other process changes."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
-from typing import Any
 
 from leaselib._process import detection, registry
 from leaselib._util import clock
 
 MAX_RECYCLING_DELAY_MS = 300_000
-"""A worker whose jobs never pause is still recycled, because the limit usually contains a memory leak."""
+"""A worker whose jobs never pause is still recycled, because the limit is usually there to contain a memory leak."""
 
 
 def after_worker_init(callback: Callable[[], None]) -> None:
@@ -30,23 +28,31 @@ def after_worker_init(callback: Callable[[], None]) -> None:
 def recycle_between_jobs() -> None:
     """Postpone `--max-requests` while a job runs. The worker would stop serving, and then cut the job off."""
     worker = detection.gunicorn_worker()
-    if worker is not None and worker.cfg.max_requests and not isinstance(worker.cfg.pre_request, _RecyclingDelay):
-        worker.cfg.set("pre_request", _RecyclingDelay(worker.cfg.pre_request, worker.max_requests))
+    if worker is None or not worker.cfg.max_requests or isinstance(worker.max_requests, RequestLimit):
+        return
+    worker.max_requests = RequestLimit(worker.max_requests)
+    uvicorn_config = getattr(worker, "config", None)
+    if uvicorn_config is not None and hasattr(uvicorn_config, "limit_max_requests"):
+        uvicorn_config.limit_max_requests = worker.max_requests
 
 
-class _RecyclingDelay:
-    """A `pre_request` hook. gunicorn counts the request and compares the count with its limit right afterwards."""
+class RequestLimit(int):
+    """A number of requests that counts as reached only while no job would lose work.
 
-    def __init__(self, previous_hook: Callable[[object, object], object], limit: int) -> None:
-        self._previous_hook = previous_hook
-        self._limit = limit
-        self._deadline_ms: int | None = None
+    The only thing that all worker classes share is the test `count >= limit`, for which Python calls `limit.__le__`.
+    """
 
-    def __call__(self, worker: Any, request: object) -> None:
-        self._previous_hook(worker, request)
-        if worker.nr + 1 < self._limit:
-            return
+    _deadline_ms: int | None = None
+
+    def __le__(self, count: int) -> bool:
+        if count < int(self):
+            return False
         now_ms = clock.SYSTEM.boot_ms()
-        self._deadline_ms = self._deadline_ms or now_ms + MAX_RECYCLING_DELAY_MS
-        must_wait = now_ms < self._deadline_ms and any(scheduler.running for scheduler in registry.schedulers)
-        worker.max_requests = sys.maxsize if must_wait else self._limit
+        if not any(scheduler._has_work_to_lose() for scheduler in registry.schedulers):
+            self._deadline_ms = now_ms  # A worker may ask more than once for one request, so the answer is final.
+        elif self._deadline_ms is None:
+            self._deadline_ms = now_ms + MAX_RECYCLING_DELAY_MS
+        return now_ms >= self._deadline_ms
+
+    def __add__(self, jitter: int) -> RequestLimit:
+        return RequestLimit(int(self) + jitter)

@@ -1,4 +1,7 @@
-"""Evidence that a start which a master has left to its workers took place, whatever the server and its hooks do."""
+"""Check that the workers of a server have started the jobs that its master has left to them.
+
+Many hooks and settings can prevent that start, so the master checks the outcome instead of recognizing them.
+"""
 
 from __future__ import annotations
 
@@ -14,28 +17,39 @@ _log = get_logger("leaselib.scheduler")
 
 
 class StartReceipt:
-    """One byte that a process shares with all its forks. The process logs an error unless one of them sets it."""
+    """One byte that a process shares with all its forks. A fork signs it once its jobs are running."""
 
     def __init__(self) -> None:
         self._byte = mmap.mmap(-1, 1)
-        self._pid = os.getpid()
-        threads.spawn("receipt", self._check)
+        self._waiting_pid: int | None = None
+
+    @property
+    def is_signed(self) -> bool:
+        """Whether the jobs have started in a fork, or are no longer wanted."""
+        return bool(self._byte[0])
+
+    @property
+    def is_awaited_here(self) -> bool:
+        """Whether this process has called `expect`, as opposed to a parent."""
+        return self._waiting_pid == os.getpid()
 
     def sign(self) -> None:
         """Record that the jobs have started, or are no longer wanted."""
         self._byte[0] = 1
 
-    def is_own(self) -> bool:
-        """Return whether this process waits for the receipt, as opposed to having inherited it."""
-        return self._pid == os.getpid()
+    def expect(self) -> None:
+        """Log an error in this process unless the receipt is signed soon."""
+        if not self.is_awaited_here:
+            self._waiting_pid = os.getpid()
+            threads.spawn("receipt", self._check)
 
     def _check(self) -> None:
-        clock.sleep(WAIT_S)
-        if self.is_own() and not self._byte[0]:  # Under gevent, the forks inherit this wait.
+        clock.sleep(WAIT_S)  # Do not poll: uWSGI may fork while another thread holds the GIL.
+        if self.is_awaited_here and not self.is_signed:  # Under gevent, the forks inherit this wait.
             _log.error(
                 "No jobs run yet. Process %d is a server's master, so it left start() to the workers that it forks, "
                 "but none has started the jobs within %d s. Call start() while the application loads, and do not wait "
                 "for a job there. Leave it started: no hook may call stop() or set LEASELIB_DISABLED in every worker.",
-                self._pid,
+                os.getpid(),
                 WAIT_S,
             )

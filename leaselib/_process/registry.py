@@ -19,10 +19,6 @@ class ManagedStore(Protocol):
 class ManagedScheduler(Protocol):
     """The part of `Scheduler` that lower layers may use."""
 
-    @property
-    def running(self) -> tuple[object, ...]:
-        """The attempts whose handlers are running."""
-
     def stop(self) -> bool:
         """Stop the scheduler and hand its runs over."""
 
@@ -31,6 +27,9 @@ class ManagedScheduler(Protocol):
 
     def _is_started(self) -> bool:
         """Return whether the scheduler is running, or its start is pending."""
+
+    def _has_work_to_lose(self) -> bool:
+        """Return whether stopping now would cut off a handler, or make it start from the beginning."""
 
     def _leave_jobs_to_workers(self) -> None:
         """Stop claiming runs in this process, but still start in its forked children."""

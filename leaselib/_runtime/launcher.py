@@ -77,7 +77,8 @@ class ProcessLauncher:
         self._last_stop_result = True
         self._forked = False
         self._runs_for_workers: list[Callable[[], object]] = []
-        self._receipt: StartReceipt | None = None
+        self._receipt = StartReceipt()
+        self._has_reported_late_change = False
         self._early_exit_hint = shutdown.EarlyExitHint()
 
     @property
@@ -92,14 +93,14 @@ class ProcessLauncher:
             _pending_starts.discard(self)
 
     def start(self) -> None:
-        if reason := detection.disabled_reason():
-            _log.info("No jobs run in process %d: %s.", os.getpid(), reason)
+        if _is_disabled():
             return
         delay_s = detection.start_delay_s()
         if delay_s == math.inf and not self.start_pending:
             _log.info("No jobs run in process %d itself. The workers that it forks run them.", os.getpid())
             if not detection.is_fork_server():  # Its parent runs the jobs.
                 self._receipt = StartReceipt()
+                self._receipt.expect()
         if command := detection.loading_django_command():
             _log.info("No jobs run in the Django command %r unless it calls start() or run_now() itself.", command)
             delay_s = math.inf
@@ -108,6 +109,8 @@ class ProcessLauncher:
             if not self._is_running():
                 self._start_after(delay_s)
                 self._early_exit_hint.enable()
+                if delay_s == 0 and self._is_owed_to_master():  # A hook has stopped the delayed start.
+                    threads.spawn_without_waiting("start-check", self._sleep_and_confirm)
 
     def start_if_pending(self) -> None:
         with self.lock:
@@ -118,8 +121,26 @@ class ProcessLauncher:
 
     def defer_run_now(self, run_now: Callable[[], object]) -> None:
         """In a server's master, let the first worker call `run_now`. With a memory store, each worker has its own."""
+        self.report_if_workers_miss("a run_now()")
         is_shared = not isinstance(self.store, MemoryStore)
         self._runs_for_workers.append(once_among_children(run_now) if is_shared else run_now)
+
+    def report_if_workers_miss(self, change: str) -> None:
+        """Log an error if a master's thread makes a change after the workers have been forked without it.
+
+        The master's main thread runs only the server's hooks by then, and those are followed by new workers.
+        """
+        if not self.start_pending or self._has_reported_late_change:
+            return
+        if threading.current_thread() is not threading.main_thread() and detection.has_forked_workers():
+            self._has_reported_late_change = True
+            _log.error(
+                "The running workers will not see %s. A thread of process %d made that change, but this is a server's "
+                "master, which runs no jobs and has already forked its workers. Make such changes while the "
+                "application loads or in the workers, or use stored jobs with put_job().",
+                change,
+                os.getpid(),
+            )
 
     def leave_jobs_to_workers(self) -> None:
         """Stop an engine that was started before this process became a server's master. Do not wait for it."""
@@ -127,10 +148,12 @@ class ProcessLauncher:
             if self.runtime is not None and not self.runtime.stopping:
                 self.start_pending = True
                 threads.spawn_without_waiting("stop", partial(self.runtime.stop, MASTER_STOP_TIMEOUT_MS))
+            if self.start_pending and not self._receipt.is_awaited_here:
+                threads.spawn_without_waiting("receipt", self._receipt.expect)
 
     def stop(self, timeout_ms: int) -> bool:
         self._early_exit_hint.disable()
-        if self._receipt is not None and self._receipt.is_own() and not self._runs_for_workers:
+        if self._receipt.is_awaited_here and not self._runs_for_workers:
             self._receipt.sign()
         with self.lock:
             engine = self.runtime
@@ -163,6 +186,12 @@ class ProcessLauncher:
                 self._start_after(detection.START_DELAY_S)
             except RuntimeError as error:
                 _log.warning("No jobs run in this forked process because it cannot start a thread: %s", error)
+
+    def has_work_to_lose(self) -> bool:
+        """Return whether stopping now would cut off a handler, or make it start from the beginning."""
+        engine = self.runtime
+        attempts = [] if engine is None else engine.attempts()
+        return any(not (attempt.checkpoint.serial or attempt.abort.hung) for attempt in attempts)
 
     def _is_running(self) -> bool:
         return self.runtime is not None and not self.runtime.stopping
@@ -198,18 +227,33 @@ class ProcessLauncher:
         if under_gevent:  # gevent has patched threading since the fork, so existing locks are of the wrong kind.
             self.store.after_fork()
             self.lock = threading.RLock()
-        if detection.disabled_reason() is None:
+        try:
+            if self.start_pending and _is_disabled():
+                self.start_pending = False
             self.start_if_pending()
-        else:
+        except Exception:  # noqa: BLE001 - The caller of start() is no longer there to receive it.
             self.start_pending = False
-        if self._is_running():
-            if self._receipt is not None:
-                self._receipt.sign()
-            self.after_delayed_start()
-        self._start_runs_left_by_master()
+            _log.exception("No jobs run in process %d, because the scheduler could not start.", os.getpid())
+        if self.start_pending:  # This process has turned out to be a master, as after gunicorn's `--daemon`.
+            self._receipt.expect()
+        self._confirm_start()
         fork.exit_after_application_threads()
 
-    def _start_runs_left_by_master(self) -> None:
+    def _is_owed_to_master(self) -> bool:
+        return self._forked and not self._receipt.is_signed
+
+    def _sleep_and_confirm(self) -> None:
+        clock.sleep(detection.START_DELAY_S)
+        if self._is_owed_to_master():
+            self._confirm_start()
+
+    def _confirm_start(self) -> None:
+        """If the engine is running after the server's hooks, do what was left to it."""
+        if not self._is_running():
+            return
+        if self._forked:
+            self._receipt.sign()
+        self.after_delayed_start()
         while self._runs_for_workers and self._is_running() and not self.start_pending:
             try:
                 self._runs_for_workers.pop(0)()
@@ -241,6 +285,13 @@ class ProcessLauncher:
         """Return a name that no other instance has, even if they all have the same configured name."""
         prefix = self._runner or socket.gethostname() or "host"
         return f"{prefix[:MAX_RUNNER_PREFIX_LENGTH]}-{os.getpid()}-{randomness.SYSTEM.token()[:6]}"
+
+
+def _is_disabled() -> bool:
+    """Return whether this process must run no jobs, and log why."""
+    if reason := detection.disabled_reason():
+        _log.info("No jobs run in process %d: %s.", os.getpid(), reason)
+    return reason is not None
 
 
 def _import_engine() -> type[Engine]:

@@ -1,0 +1,61 @@
+"""gunicorn's `--max-requests` waits for the jobs that would lose work, for a bounded time."""
+
+import threading
+
+import pytest
+
+from leaselib import Scheduler
+from leaselib._process import gunicorn_hooks, registry
+from leaselib._process.gunicorn_hooks import RequestLimit
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def start_job(monkeypatch):
+    """Start a job that calls `prepare` and then waits. Return the function that ends it."""
+    monkeypatch.setattr(registry, "schedulers", registry.WeakRegistry())
+    started, may_end = threading.Event(), threading.Event()
+
+    def start(prepare=lambda ctx: None):
+        scheduler.every(days=300, name="job")(lambda ctx: (prepare(ctx), started.set(), may_end.wait()))
+        scheduler.run_now("job")
+        assert started.wait(20)
+        return may_end.set
+
+    with Scheduler("memory://", catch_up=0, handle_sigterm=False) as scheduler:
+        yield start
+        may_end.set()
+
+
+def is_reached(limit, count):
+    return count >= limit
+
+
+@pytest.mark.parametrize("jitter", [None, 0, 5], ids=["gunicorn", "uvicorn", "uvicorn with jitter"])
+def test_limit_is_reached_once_the_job_has_ended(start_job, jitter):
+    limit = RequestLimit(10) if jitter is None else RequestLimit(10 - jitter) + jitter
+    end_job = start_job()
+    assert not is_reached(limit, 1000)
+    end_job()
+    until(lambda: is_reached(limit, 10))
+    assert not is_reached(limit, 9)
+
+
+def test_job_that_starts_afterwards_does_not_change_the_answer(start_job):
+    limit = RequestLimit(10)
+    assert is_reached(limit, 10)
+    start_job()
+    assert is_reached(limit, 10)
+
+
+def test_job_that_can_continue_from_a_checkpoint_is_not_waited_for(start_job):
+    start_job(lambda ctx: ctx.checkpoint(1))
+    assert is_reached(RequestLimit(10), 10)
+
+
+def test_wait_is_bounded(start_job, monkeypatch):
+    monkeypatch.setattr(gunicorn_hooks, "MAX_RECYCLING_DELAY_MS", 50)
+    limit = RequestLimit(10)
+    start_job()
+    assert not is_reached(limit, 10)
+    until(lambda: is_reached(limit, 10))
