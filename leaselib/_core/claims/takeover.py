@@ -170,8 +170,7 @@ class Takeovers:
         planned = job.takeovers.get(record.slot_ms)
         if record.live(shard.store_ms(now_ms)):
             self.remember_live_run(job, record.slot_ms)
-            if due_ms is None and job.stays_loaded and record.started_ms < shard.instance.attendance.since_ms:
-                # A rolling deploy is about to stop the older backups too, so get ahead of their scans.
+            if due_ms is None and self.goes_first(record):
                 remaining_ms = min(record.lease_end_ms - shard.store_ms(now_ms), record.lease_ms)
                 due_ms = now_ms + remaining_ms + shard.head_start_ms(original.options.heartbeat_ms)
             if due_ms is None:
@@ -190,6 +189,13 @@ class Takeovers:
         # Any other claim without a timer is ready or in flight, and must not be queued twice.
         if planned is refused_claim or (planned.due_ms is not None and due_ms < planned.due_ms):
             shard.claim_at(planned, due_ms)
+
+    def goes_first(self, record: Record) -> bool:
+        """Return whether to claim a run as soon as its lease ends, ahead of the scans of the other backups.
+
+        An instance that is newer than the attempt does. A rolling deploy is about to stop the older ones too.
+        """
+        return record.started_ms < self._shard.instance.attendance.since_ms
 
     def watch_own_run(self, attempt: ActiveAttempt, now_ms: int) -> None:
         """Become a backup for a run that this instance has left unfinished."""

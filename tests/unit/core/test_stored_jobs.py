@@ -62,6 +62,34 @@ def test_one_off_runs_once_on_time_and_is_loaded_only_around_its_slot():
     assert not any(instance.events("skip", "store_error") for instance in instances)
 
 
+@pytest.mark.parametrize("schedule", [ONE_OFF, Every(hours=1)], ids=["one-off", "recurring"])
+@pytest.mark.parametrize("alive_ms", [1_000, 12_000, 100_000])
+def test_instance_that_is_newer_than_the_attempt_takes_over_first(schedule, alive_ms):
+    world = Cluster(work_ms=5 * MINUTE_MS)
+    runner = world.worker("runner")
+    world.worker("old")
+    world.put(schedule)
+    while not world.starts:
+        world.advance(5_000)
+    world.advance(1_000)
+    new = world.worker("new")
+    world.advance(alive_ms)
+    runner.kill()
+    world.advance(TAKEOVER_BOUND_MS + 6 * MINUTE_MS)
+    assert [start[0] for start in world.starts] == ["runner", "new"]
+    assert new.coordinator.jobs == {}
+
+
+def test_newer_instance_unloads_a_job_whose_runner_has_finished():
+    world = Cluster(work_ms=MINUTE_MS)
+    world.worker("runner")
+    world.put()
+    world.advance(MINUTE_MS + 5_000)
+    new = world.worker("new")
+    world.advance(2 * MINUTE_MS)
+    assert (len(world.starts), new.coordinator.jobs) == (1, {})
+
+
 @pytest.mark.parametrize("seconds", [0.2, 2, 60])
 def test_recurring_job_runs_every_slot_once(seconds):
     world = Cluster()
