@@ -218,10 +218,6 @@ class ShardState:
         """Return a random time between one and two heartbeats, within which a healthy runner renews its lease."""
         return max(1, round(self.random.uniform(heartbeat_ms, 2 * heartbeat_ms)))
 
-    def head_start_ms(self, heartbeat_ms: int) -> int:
-        """Return how long after the end of a lease to claim its run, so that few scans come first."""
-        return 1 + round(self.random.uniform(0, heartbeat_ms / 10))
-
     def jittered_ms(self, interval_ms: int) -> int:
         """Vary an interval by up to 25%, so that instances do not act in lockstep."""
         return round(self.random.uniform(0.75, 1.25) * interval_ms)

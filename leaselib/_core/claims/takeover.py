@@ -171,8 +171,7 @@ class Takeovers:
         if record.live(shard.store_ms(now_ms)):
             self.remember_live_run(job, record.slot_ms)
             if due_ms is None and self.goes_first(record):
-                remaining_ms = min(record.lease_end_ms - shard.store_ms(now_ms), record.lease_ms)
-                due_ms = now_ms + remaining_ms + shard.head_start_ms(original.options.heartbeat_ms)
+                due_ms = now_ms + min(record.lease_end_ms - shard.store_ms(now_ms), record.lease_ms) + 1
             if due_ms is None:
                 if planned is not None and not planned.unconfirmed:
                     _drop(self._shard, job, record.slot_ms)

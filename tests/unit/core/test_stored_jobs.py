@@ -67,6 +67,7 @@ def test_one_off_runs_once_on_time_and_is_loaded_only_around_its_slot():
 def test_instance_that_is_newer_than_the_attempt_takes_over_first(schedule, alive_ms):
     world = Cluster(work_ms=5 * MINUTE_MS)
     runner = world.worker("runner")
+    world.advance(100)  # The harness has no jitter, so its polls would fall on the very millisecond of the lease's end.
     world.worker("old")
     world.put(schedule)
     while not world.starts:

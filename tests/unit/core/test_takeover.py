@@ -45,7 +45,7 @@ def test_instance_that_is_newer_than_the_attempt_takes_over_first(alive_ms):
     new = world.instance(hourly(), name="new", share=1.0)
     world.advance(alive_ms)
     a.kill()
-    world.advance(to_ms(world.run(START_MS).lease_end) - world.now_ms + HEARTBEAT_MS // 10 + 1)
+    world.advance(to_ms(world.run(START_MS).lease_end) - world.now_ms + 1)
     assert (old.summary("start"), new.summary("start")) == ([], [("start", "takeover")])
 
 
