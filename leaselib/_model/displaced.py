@@ -9,8 +9,21 @@ from __future__ import annotations
 
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.records import JobState, Record
+from leaselib._model.rules import MAX_TIME_MS, MIN_TIME_MS
 from leaselib._model.slots import next_slot_ms
 from leaselib.schedules import Schedule
+
+
+def first_slot_during_ms(schedule: Schedule, run: Record, after_ms: int = MIN_TIME_MS) -> int | None:
+    """Return the first slot after a time at which a run holds its lease, if its latest attempt lasts until then."""
+    attempts = [*((past.started_ms, past.ended_ms) for past in run.past), (run.started_ms, MAX_TIME_MS)]
+    if run.attempt == 1 or run.past:
+        attempts[0] = run.slot_ms, attempts[0][1]  # The claim takes a moment to reach the store.
+    for started_ms, ended_ms in attempts:
+        slot_ms = next_slot_ms(schedule, max(after_ms, started_ms))
+        if slot_ms is None or slot_ms <= ended_ms:
+            return slot_ms
+    return None
 
 
 def displaced_slots_ms(facts: JobFacts, schedule: Schedule, run: Record) -> set[int]:
@@ -18,8 +31,8 @@ def displaced_slots_ms(facts: JobFacts, schedule: Schedule, run: Record) -> set[
     if not run.was_requested:
         return set()
     changes_ms = (facts.since_ms, facts.override and facts.override.since_ms, facts.pause and facts.pause.until_ms)
-    starts_ms = {run.slot_ms, *(time_ms - 1 for time_ms in changes_ms if time_ms and time_ms > run.slot_ms)}
-    return {slot_ms for start_ms in starts_ms if (slot_ms := next_slot_ms(schedule, start_ms)) is not None}
+    times_ms = {run.slot_ms, *(time_ms - 1 for time_ms in changes_ms if time_ms and time_ms > run.slot_ms)}
+    return {slot_ms for after_ms in times_ms if (slot_ms := first_slot_during_ms(schedule, run, after_ms)) is not None}
 
 
 def of_unfinished_runs_ms(state: JobState, schedule: Schedule) -> set[int]:

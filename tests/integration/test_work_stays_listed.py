@@ -163,6 +163,19 @@ def test_slot_is_listed_although_its_instance_dies_right_after_the_refusal(site,
 
 
 @both_kinds
+def test_rerun_that_continues_after_a_downtime_displaces_the_first_slot_of_that_attempt(site, kind):
+    site.script = [FAILURE, FAILURE, Work(INTERVAL_MS), Work(2 * INTERVAL_MS)]
+    site.start(kind)
+    site.until(2.1)
+    site.repair()
+    site.instance.kill()
+    site.until(3.5)
+    site.start(kind, catch_up=0, max_late=1)
+    site.until(5.4)
+    assert (site.view.last.attempt, site.lost) == (2, [3, 4])
+
+
+@both_kinds
 def test_first_slot_after_a_resume_is_displaced(site, kind):
     site.script = [Work(4 * INTERVAL_MS)]
     site.start(kind)

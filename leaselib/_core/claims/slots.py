@@ -11,9 +11,8 @@ from dataclasses import dataclass, field
 from leaselib._core.planner import SHORT_RUN_MS, Start, held_until_ms, on_time
 from leaselib._core.shard import ShardState
 from leaselib._core.state.job import Claim, LoadedJob, Urgency
-from leaselib._model import rules
+from leaselib._model import displaced, rules
 from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.slots import next_slot_ms
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 
@@ -181,7 +180,7 @@ class SlotClaim(Claim):
             shard.replan(job, now_ms, delay_ms=RETRY_MS)  # The store has left the slot due.
         elif outcome == "overlap" and run is not None and run.was_requested and job.needs_each_slot:
             self._report_refusal(response)
-            if next_slot_ms(job.schedule, run.slot_ms) == self.slot_ms:
+            if displaced.first_slot_during_ms(job.schedule, run) == self.slot_ms:
                 job.displaced_slot_ms = self.slot_ms
             shard.replan(job, now_ms)  # The plan lists the slot as lost if the run has displaced it.
         elif outcome in ("early", "late", "rescheduled") or (stays_due and outcome in ("paused", "superseded")):
