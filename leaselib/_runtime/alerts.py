@@ -63,7 +63,7 @@ class _Pending:
     function: AlertFunction
     alert: Alert
     due_ms: int
-    retry_delay_ms: int = FIRST_RETRY_MS
+    retry_delay_ms: int
     is_delayed: bool = False
     save_ms: int | None = 0
 
@@ -180,7 +180,7 @@ class Alerts:
         pending = self._pending.get(key)
         if pending is None:
             due_ms = self._boot_ms() + (GATHER_MS if alert.kind == "skip" else 0)
-            pending = self._pending[key] = _Pending(function, alert, due_ms)
+            pending = self._pending[key] = _Pending(function, alert, due_ms, FIRST_RETRY_MS)
         merged = pending.alert.merge(alert)
         has_changed = (merged.subject, set(merged.jobs)) != (pending.alert.subject, set(pending.alert.jobs))
         if has_changed and pending.save_ms is None:
@@ -282,6 +282,8 @@ def _key(function_name: str, alert: Alert) -> str:
 
 def _remains(kind: str, job: JobView, hung: set[str]) -> bool:
     """Return whether a job still has the problem that an alert of this kind reports."""
+    if job.removed:
+        return False
     if kind == "overdue":
         return job.overdue is not None
     if kind == "blocked":

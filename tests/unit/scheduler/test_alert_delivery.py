@@ -114,6 +114,17 @@ def test_alert_outlasts_a_mail_outage_unless_its_problem_ends(site, how, is_repa
     assert soon == site.subjects == ([] if is_repaired else ["invoice failed (ConnectionError)"])
 
 
+@pytest.mark.parametrize("action", ["dismiss", "delete_job"])
+def test_held_back_alert_is_dropped_with_its_work(site, action):
+    with site.simulate() as simulation:
+        site.invoice("anna")
+        site.invoice("ben")
+        (run,) = simulation.store.runs("invoice:ben")
+        simulation.store.dismiss(run.job, run.slot) if action == "dismiss" else simulation.store.delete_job(run.job)
+        simulation.advance(hours=2)
+    assert len(site.subjects) == 1
+
+
 def test_broken_alert_function_is_tried_less_and_less_often(site):
     site.mail_is_down = True
     with site.simulate(instances=1) as simulation:
