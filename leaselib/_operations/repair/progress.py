@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from leaselib._model import run_requests
-from leaselib._operations.repair.job_plan import Wait
-from leaselib._operations.repair.plan import plan_repair
+from leaselib._operations.repair.job_plan import Wait, plan_job
+from leaselib._operations.repair.plan import RepairPlan, find_wait, review_selected
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import Storage, read_fleet
 from leaselib._util.clock import to_ms
 
 
@@ -38,19 +38,21 @@ class RepairProgress:
 
 def read_progress(store: Storage, selection: Selection, timeout: float) -> RepairProgress:
     """Return the progress of the selected jobs' reruns, whoever has queued them. This costs as much as a plan."""
-    plan = plan_repair(store, selection, timeout)
+    plan = RepairPlan(selection)
+    fleet = read_fleet(store, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
     progress = RepairProgress(errors=plan.errors)
-    for job in plan.jobs:
-        state = job.state
+    for review in review_selected(store, plan, timeout):
+        state = review.state
         queued = len(run_requests.queued(state, now_ms))
         active = len(run_requests.slots_being_rerun(state, now_ms))
         progress.queued += queued
         progress.running += max(0, active - queued)
-        if job.needs_rerun(now_ms):
+        job = plan_job(review, fleet, now_ms)  # A one-off has no plan while its rerun is running.
+        if job is not None and job.needs_rerun(now_ms):
             progress.unqueued += max(1, job.calls - active)
-        if queued and job.waits_for:
-            progress.waiting[state.job] = job.waits_for
+        if queued and (wait := find_wait(store, state, fleet, now_ms)):
+            progress.waiting[state.job] = wait
         elif queued and queued == active and state.unfinished:
             progress.waiting[state.job] = "run"
     return progress

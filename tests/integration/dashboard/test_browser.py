@@ -446,7 +446,7 @@ def test_repair_takes_two_clicks_and_its_page_follows_it_to_the_end(page, tmp_pa
         calls.append(None)
         if len(calls) <= 3:
             raise ConnectionError("no route to host")
-        may_finish.wait(60)
+        may_finish.wait(20)
 
     scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db")
     override_timing(scheduler, action_poll_interval_ms=50)

@@ -11,6 +11,7 @@ from leaselib.dashboard import dashboard
 from leaselib.testing import Simulation
 from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
 from tests.support.job_records import HOUR, START
+from tests.support.stored_runs import run_queued
 
 PLAN_BUTTONS = {"/": "rerun_all_missing", "/?filter=lost": "rerun_all_missing", "/job?name=sync": "rerun_missing"}
 
@@ -107,6 +108,15 @@ def test_rerun_that_fails_with_another_error_does_not_look_finished(shop):
     shop.error = KeyError("amount")
     shop.simulation.advance(minutes=1)
     assert "Some work is still missing" in fetch(shop.app, progress_url).text
+
+
+def test_repair_is_not_finished_while_the_rerun_of_a_one_off_is_running(store):
+    store.add_failed_one_off("mail", "OSError")
+    app = dashboard(store, authorize=allow_all)
+    form = fetch(app).findall('class="plan-button.*?</form>')[0]
+    confirm_plan(app, fetch(app, "/act", hidden_fields(form, "rerun_all_missing")))
+    run_queued(store, "mail", "running")
+    assert "0 of 1 call ended" in fetch(app, "/repair?calls=1").text
 
 
 def test_progress_says_what_the_reruns_wait_for(shop):
