@@ -36,8 +36,6 @@ class StoreWorld(World):
     def store(self, store):
         self._store = store
         store._wait_for_instances = self._wait
-        if not hasattr(store, "execute"):  # The harness sends each request through this method of `MemoryStore`.
-            store.execute = lambda requests, _timeout: store.send_batch(requests, REAL_TIMEOUT_S)
 
     def _wait(self, seconds):
         self.advance(round(seconds * 1000))
@@ -48,9 +46,13 @@ class StoreWorld(World):
 def store_world(sut):
     """Yield a world on a store, and let the clock of its server run on from there afterwards."""
     world = StoreWorld(sut)
+    connection = sut.store._open_connection()
+    if connection is not sut.store:  # The harness calls `execute`, because a `MemoryStore` is its own connection.
+        sut.store.execute = lambda requests, _timeout: connection.execute(requests, REAL_TIMEOUT_S)
     try:
         yield world
     finally:
+        connection.close()
         if not isinstance(sut.clock, ManualClock):
             freeze_clock(sut.clock.path, 0)
             sut.clock.step((world.store_ms - to_ms(sut.clock.now())) / 1000)
