@@ -115,11 +115,10 @@ class CancelAndPurge(Action):
                 return None
             # An instance that registers, starts or hides the job meanwhile changes one of these keys.
             expected = state.facts.expected("version", "since", "due", "removed", "paused", registry.LAST_WRITER_KEY)
-            if not was_defined and state.facts.due_ms is None:
-                return Change(registry.removal(state.metadata, now_ms), expected)
             # Its program may only be stopped. A hidden job keeps its due time and its lost slots.
-            hiding = registry.dropped(state.metadata, now_ms)
-            return Change(hiding, expected) if hiding else None
+            may_return = was_defined or state.facts.due_ms is not None
+            changes = (registry.dropped if may_return else registry.removal)(state.metadata, now_ms)
+            return Change(changes, expected) if changes else None
 
         try:
             if update_job(self._store, job, plan, timeout=self._timeout) and was_defined:

@@ -504,7 +504,7 @@ RARE_RACES = [
 """The races that need a rare history or a rare actor."""
 
 SPARE_KEYS = {
-    "CancelAndPurge._unlist_if_unused": {"since", "version"},
+    "CancelAndPurge._unlist_if_unused": {"removed", "since", "version"},
     "guard": {"failed", "request"},
     "Rescheduling._plan_override": {"since"},
     "_conditional_update": {"expires", "registered", "removed", "schedule", "since", "version"},

@@ -47,7 +47,7 @@ def store_world(sut):
     """Yield a world on a store, and let the clock of its server run on from there afterwards."""
     world = StoreWorld(sut)
     connection = sut.store._open_connection()
-    if connection is not sut.store:  # The harness calls `execute`, because a `MemoryStore` is its own connection.
+    if not hasattr(sut.store, "execute"):  # The harness sends its requests through this method of `MemoryStore`.
         sut.store.execute = lambda requests, _timeout: connection.execute(requests, REAL_TIMEOUT_S)
     try:
         yield world
