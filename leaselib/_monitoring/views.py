@@ -128,7 +128,6 @@ class JobView:
         queued_reruns: The number of reruns that are waiting for their turn.
         handler_paused: The active pause of a waiting stored job's handler.
         waiting_one_off: Whether the last slot of a stored job has yet to start.
-        hung_calls_on: The running instances on which one of the job's calls is hung. Only a restart ends it.
         blocked_on: An alias of `hung_on`.
         failed_slots: The failed slots that are listed and have no rerun queued, oldest first. They include cancelled
             runs, and stop at 1,000. A one-off or a job with `covers_missed` has at most one.
@@ -136,6 +135,7 @@ class JobView:
         needs_rerun: Whether `leaselib rerun --missing` would make a call that is not yet queued or running. It would
             not for cancelled work, for a call that is still hung, or for a function without `ctx` that has succeeded
             since.
+        hung_calls_on: The running instances on which one of the job's calls is hung. Only a restart ends it.
     """
 
     name: str
