@@ -25,8 +25,7 @@ REFILL_CHECK_MS = 500
 
 
 def _has_old_failures(job: LoadedJob, state: JobState) -> bool:
-    is_full = "failures" in state.metadata and old_failures.need_moving(state, job.options.kept_runs)
-    return is_full and job.lists_failed_slots
+    return old_failures.need_moving(state, job.options.kept_runs) and job.lists_failed_slots
 
 
 class RepairRecorder:
@@ -63,8 +62,8 @@ class RepairRecorder:
         self._cover(job, state.newest, state)
         self._record_ended_reruns(job, state)
 
-    def on_loaded(self, job: LoadedJob, state: JobState) -> None:
-        """Make room for further failures, because the store forgets the oldest."""
+    def on_failures(self, job: LoadedJob, state: JobState) -> None:
+        """Move the oldest failures of a job that was loaded with some, if the store will soon forget them."""
         if _has_old_failures(job, state):
             self._review(job, state)
 
