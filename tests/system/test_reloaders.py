@@ -39,12 +39,14 @@ def test_only_the_default_stop_timeout_is_shortened(monkeypatch, variable):
         ("flask --app shop run --debug --port {port}", "1000"),
         ("uvicorn shop:app --interface wsgi --reload --port {port}", "1000"),
         ("uvicorn shop:app --interface wsgi --workers 2 --port {port}", "10000"),
+        ("fastapi_cli dev api.py --port {port}", "1000"),
         ("hypercorn shop:app --reload --bind 127.0.0.1:{port}", "1000"),
     ],
 )
 def test_reloader_is_detected_in_real_servers(tmp_path, command, timeout_ms):
     project = Project(tmp_path)
     project.write("shop.py", APPLICATION)
+    project.write("api.py", "import fastapi, shop\napp = fastapi.FastAPI()")
     report = tmp_path / "timeout.txt"
     with project.running(*command.format(port=free_port()).split()):
         assert until(lambda: report.exists() and report.read_text(), "the job has run", 40) == timeout_ms

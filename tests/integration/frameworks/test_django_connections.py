@@ -63,7 +63,7 @@ def test_connections_are_reused_in_a_backlog_and_closed_afterwards(tmp_path):
         assert int(project.run("program.py", str(database.port), str(cache.port))) < 50
 
 
-def check_pool(folder, pool, jobs, **options):
+def check_pool(folder, pool, jobs, program=("django", "check"), **options):
     project = Project(folder)
     project.environment.update(DJANGO_SETTINGS_MODULE="settings", PYTHONDONTWRITEBYTECODE="1")
     database = {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "OPTIONS": {"pool": pool}}
@@ -71,7 +71,7 @@ def check_pool(folder, pool, jobs, **options):
     project.write("settings.py", "INSTALLED_APPS = ['leaselib.integrations.django', 'shop']\n")
     project.append("settings.py", f"TIME_ZONE = 'UTC'\nDATABASES = {{'default': {database}}}\nLEASELIB = {options}")
     project.write("shop/jobs.py", f"from leaselib.integrations.django import scheduler\n{jobs}")
-    return project.run("django", "check")
+    return project.run(*program)
 
 
 THREE_JOBS = "for name in 'abc': scheduler.every(60, name=name)(lambda: None)"
@@ -99,3 +99,36 @@ def test_pool_that_jobs_can_exhaust_is_reported_with_a_size_that_suffices(tmp_pa
 )
 def test_pool_with_room_for_requests_is_not_reported(tmp_path, pool, jobs, options):
     assert "no issues" in check_pool(tmp_path, pool, jobs, **options)
+
+
+FIRST_REQUEST = """
+import django, django.core.signals, django.core.handlers.wsgi
+django.setup()
+django.core.signals.request_started.send(django.core.handlers.wsgi.WSGIHandler, environ={})
+"""
+FLASK_SERVER = """
+import sys
+from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
+from leaselib.integrations.flask import Jobs
+
+app = Flask(__name__)
+app.config.update(LEASELIB_URL="memory://", SQLALCHEMY_DATABASE_URI="sqlite:///shop.db")
+app.config["SQLALCHEMY_ENGINE_OPTIONS"] = {"pool_size": 2, "max_overflow": int(sys.argv[1])}
+scheduler = Jobs(app)
+SQLAlchemy(app)
+for name in "abc": scheduler.every(60, name=name)(lambda: None)
+import werkzeug.serving
+werkzeug.serving.run_simple = lambda *arguments, **options: None
+app.run()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("size", "is_reported"), [(3, True), (4, False)])
+def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
+    (tmp_path / "django_server.py").write_text(FIRST_REQUEST)
+    (tmp_path / "flask_server.py").write_text(FLASK_SERVER)
+    django_log = check_pool(tmp_path, {"min_size": size}, THREE_JOBS, ["django_server.py"])
+    flask_log = Project(tmp_path).run("flask_server.py", str(size - 2))
+    assert ["has 3 connections, and 3 jobs" in log for log in (django_log, flask_log)] == [is_reported] * 2

@@ -53,7 +53,7 @@ def gunicorn(worker, preload):
         ALL_EVENTS,
         ALL_STYLES,
         recycling=f"--max-requests {REQUEST_LIMIT}",
-        postpones_recycling=worker != "uvicorn",
+        postpones_recycling=True,
         # Even without leaselib, a master that gevent has patched does not notice that a worker has exited.
         replaces_recycled_worker=not (worker == "gevent" and preload),
         finishes_requests=True,

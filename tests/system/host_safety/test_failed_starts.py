@@ -109,3 +109,12 @@ def test_error_in_a_delayed_start_is_logged(tmp_path):
     site = site_with(tmp_path, application="scheduler._process.runtime_factory = None")
     with site.hosted_by(f"{GUNICORN} --preload web:app"):
         site.request_until(lambda: "the scheduler could not start" in site.log(), "the error")
+
+
+def test_dirty_workers_of_gunicorn_run_no_jobs(tmp_path):
+    site = site_with(tmp_path, hooks="dirty_apps, dirty_workers = ['model:Model'], 1")
+    model = "import web\nfrom gunicorn.dirty import DirtyApp\nclass Model(DirtyApp): pass"
+    (tmp_path / "model.py").write_text(model)
+    with site.hosted_by(f"{GUNICORN} --preload web:app"):
+        site.request_until(lambda: len(site.facts("exit")) > 15, "jobs")
+    assert site.pids("job") == site.pids("request")

@@ -25,6 +25,10 @@ web.scheduler.stop()
 def when_ready(server):
     threading.Thread(target=lambda: until(lambda: server.WORKERS) and web.scheduler.start()).start()
 """
+COMMAND_UNDER_UVLOOP = """import asyncio, uvloop
+async def view(): await (await asyncio.create_subprocess_exec("true")).wait()
+uvloop.run(view())
+"""
 FORK = """
 def fork():
     child = forking.Process(target=int)
@@ -118,6 +122,7 @@ def test_sqlite_file_that_only_the_master_can_open_is_reported():
         ("start_work(); scheduler.stop(); fork()", 1),
         ("scheduler.start(); fork()", 0),
         ("start_work(); subprocess.run(['true'], preexec_fn=os.setsid)", 0),
+        pytest.param(f"start_work(); {COMMAND_UNDER_UVLOOP}", 0, marks=pytest.mark.long),
         ("work = lambda: fork() or started.set(); start_work()", 0),
     ],
 )
