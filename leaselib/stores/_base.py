@@ -1026,7 +1026,6 @@ class Store:
     # Names from earlier releases. A subclass may override either name; see `_legacy.link_renamed_members`.
     acts = audit_log
     examine = diagnose
-    repair = reindex
     finish_inside = finish_in_transaction
     line = returning_line(open_connection)
     only_looks = flag_alias("is_read_only")
@@ -1035,6 +1034,10 @@ class Store:
     _begin = _init_process_state
     _finish_inside = _finish_in_transaction
     _open_line = returning_line(_open_connection)
+
+    def repair(self, *, progress: Callable[[int], None] | None = None, timeout: float = DEFAULT_TIMEOUT_S) -> int:
+        """Rebuild the job indexes. This is the earlier name of `reindex`."""
+        return Store.reindex(self, progress=progress, timeout=timeout)
 
 
 def _unique_names(jobs: Iterable[str]) -> list[str]:

@@ -45,9 +45,14 @@ from leaselib.cli._store import open_existing_store, require_job
 from leaselib.errors import ConfigurationError
 from leaselib.stores import Store
 
+OLDER_FLAGS = (
+    ("--failed", "failed", "each failed job's last failure"),
+    ("--all-failures", "failures", "each failed slot"),
+    ("--lost", "lost", "each lost slot"),
+)
 OVERLAP_WARNING = (
     'Unless a recurring job has overlap="allow", it skips the slots that come due while one of its reruns is running. '
-    "If each of its slots counts, those are listed as lost."
+    "If each of its slots counts, the first one during each rerun is listed as lost."
 )
 INCREMENTAL_WARNING = (
     "Each slot gets its own run, unless the job has covers_missed=True. That repeats the work of an incremental job. "
@@ -67,27 +72,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         const="missing",
         help="Show a plan for all failed and lost slots, ask, and wait until it has been carried out.",
     )
-    states.add_argument(
-        "--failed",
-        dest="state",
-        action="store_const",
-        const="failed",
-        help="Queue a rerun of each failed job's last failure. The other selectors imply this.",
-    )
-    states.add_argument(
-        "--all-failures",
-        dest="state",
-        action="store_const",
-        const="failures",
-        help="Queue a rerun of each failed slot that still needs one, even if later runs have succeeded.",
-    )
-    states.add_argument(
-        "--lost", dest="state", action="store_const", const="lost", help="Queue a rerun of each slot that nobody ran."
-    )
+    for flag, state, slots in OLDER_FLAGS:
+        states.add_argument(flag, dest="state", action="store_const", const=state, help=f"Older flag: queue {slots}.")
     parser.add_argument("--dry-run", action="store_true", help="With --missing, only show the plan.")
-    parser.add_argument(
-        "--follow", action="store_true", help="With --lost, wait and show progress until every slot has been tried."
-    )
+    parser.add_argument("--follow", action="store_true", help="With --lost, wait for the outcomes.")
     _arguments.add_selectors(parser)
     parser.add_argument(
         "--error",
