@@ -50,6 +50,8 @@ MAX_SUGGESTION_NAMES = 1000
 RERUN_SEARCH_RUNS = 200
 """How many of a job's latest runs are searched for reruns."""
 MAX_PROGRESS_AGE_MS = 10_000
+LARGE_RESULT_TTL_MS = 2_000
+"""Counting the jobs of a large store is most of a page's cost, so every other refresh reuses the counts."""
 SLOW_QUERY_MS = 250
 SLOW_QUERY_TTL_FACTOR = 20
 """A slow query's result is cached for this multiple of its duration, which limits the load on the store."""
@@ -162,8 +164,9 @@ class _CachedResult(Generic[T]):
 class _CachedQuery(Generic[T]):
     """A query whose result all viewers share for a limited time."""
 
-    def __init__(self, query: Callable[[], T], ttl_ms: int) -> None:
+    def __init__(self, query: Callable[[], T], ttl_ms: int, is_large: Callable[[T], bool] = lambda _: False) -> None:
         self._query = query
+        self._is_large = is_large
         self._ttl_ms = ttl_ms
         self._result: _CachedResult[T] | None = None
 
@@ -174,7 +177,7 @@ class _CachedQuery(Generic[T]):
             return previous.value
         value = self._query()
         duration_ms = clock.SYSTEM.boot_ms() - started_ms
-        ttl_ms = self._ttl_ms
+        ttl_ms = LARGE_RESULT_TTL_MS if self._is_large(value) else self._ttl_ms
         # Use the faster of two queries, so that one stall does not freeze the page.
         faster_ms = 0 if previous is None else min(duration_ms, previous.query_duration_ms)
         if faster_ms >= SLOW_QUERY_MS:
@@ -203,7 +206,7 @@ class Queries:
     def __init__(self, store: Store) -> None:
         self._store = store.read_only()
         self.instances = _CachedQuery(lambda: self._store.instances(timeout=TIMEOUT_S), ttl_ms=1000)
-        self._listing = _CachedQuery(self._count_jobs, ttl_ms=0)  # Cached only while it is slow.
+        self._listing = _CachedQuery(self._count_jobs, 0, is_large=lambda found: found[1]["all"].value > SAMPLE_LIMIT)
         self._home = HomeReader()
         self.handlers = _CachedQuery(lambda: handler_summaries(self._new_listing()), ttl_ms=0)
         self.failure_overview = _CachedQuery(self._read_failures, ttl_ms=0)
