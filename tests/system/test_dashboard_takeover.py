@@ -21,7 +21,7 @@ def test_page_shows_start_and_takeover_within_two_seconds(cluster):
         cluster.instance_of(first).kill()
         cluster.wait("start", job="import", attempt=2)
         expect(row).to_contain_text(cluster.stored("import", first["slot"]).runner, timeout=2000)
-        row.get_by_role("link").click()
+        row.get_by_role("link", name="import").click()
         expect(page.get_by_role("table")).to_contain_text("2 attempts")
         cluster.unblock("import")
         expect(page.get_by_role("table")).to_contain_text("success", timeout=3000)

@@ -111,8 +111,9 @@ def _job_problems(listing: JobList, home: Home, now: datetime) -> Iterator[Probl
     """Yield the problems that neither a stoppage nor a repair covers."""
     by_status = defaultdict(list)
     for job in (*home.rows, *home.others):
-        if not job.needs_rerun:
-            by_status[status_of(job, now)].append(job)
+        status = status_of(job, now)
+        if status is not Status.FAILED or not job.needs_rerun:
+            by_status[status].append(job)
     for status, (singular, plural, advice) in MINOR_PROBLEMS.items():
         jobs = by_status[status]
         if jobs and (listing.fleet.running or status is not Status.NO_INSTANCE):

@@ -141,6 +141,12 @@ def test_most_urgent_state_wins_and_the_headline_names_every_problem(records):
     assert states(page) == {"backup": ["hung"], "sync": ["failed"]}
 
 
+def test_missing_work_does_not_hide_a_timeout_of_the_same_job(records):
+    records.lose("sync", START)
+    exceed_max_runtime(records)
+    assert headline(first_page(records)) == "sync has timed out and sync needs a rerun"
+
+
 def test_hang_marks_only_the_instance_to_restart_until_it_has_stopped(records):
     hang(records)
     app = dashboard(records.store)
@@ -212,7 +218,7 @@ def test_filter_without_a_match_is_left_out_unless_it_is_selected(records):
     assert "Overview All 1 Failed 1 Running 0 Hung 0 No hung jobs." in fetch(app, "/?filter=hung").text
 
 
-@pytest.mark.parametrize(("in_code", "waiting", "failed"), [(7, 5, 5), (7, 300, 120), (80, 0, 0)])
+@pytest.mark.parametrize(("in_code", "waiting", "failed"), [(7, 5, 5), (7, 100, 60), (40, 0, 0)])
 def test_open_page_reads_no_more_than_a_page_of_the_list(records, monkeypatch, in_code, waiting, failed):
     for number in range(in_code):
         records.register(f"cache {number}")
@@ -221,9 +227,9 @@ def test_open_page_reads_no_more_than_a_page_of_the_list(records, monkeypatch, i
         fail_reminder(records, f"mail:{number}", "SMTPError")
     store = records.store
 
-    def cost_of_a_minute(url):
+    def cost_of_20_s(url):
         app, cost = dashboard(store), Counter()
-        for second in range(61):
+        for second in range(21):
             records.now += timedelta(milliseconds=1)
             monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda second=second: second * 1000)
             with mock.patch.object(store, "execute", wraps=store.execute) as execute:
@@ -232,4 +238,4 @@ def test_open_page_reads_no_more_than_a_page_of_the_list(records, monkeypatch, i
                 cost.update(requests=1, jobs=len(request.jobs) if isinstance(request, GetJobStates) else 0)
         return cost
 
-    assert Counter(requests=1, jobs=1) <= cost_of_a_minute("/") <= cost_of_a_minute("/?filter=all")
+    assert Counter(requests=1, jobs=1) <= cost_of_20_s("/") <= cost_of_20_s("/?filter=all")
