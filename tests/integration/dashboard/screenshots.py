@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack, closing
+from datetime import timedelta
 
 from leaselib import (
     At,
@@ -23,7 +24,7 @@ from tests.support.waiting import until
 
 RUNNERS = ("api-1", "api-2", "worker-1")
 IMAGES = PROJECT_ROOT / "leaselib" / "docs" / "images"
-ROUTES = {"jobs": "?filter=code", "job": "job?name=import+catalog", "failures": "failures"}
+ROUTES = {"jobs": "", "job": "job?name=import+catalog"}
 FILE_COUNT = 30
 
 
@@ -50,9 +51,9 @@ def send_invoices():
 
 
 def send_receipt(order):
-    if order % 10 == 0:
+    if order % 50 == 0:
         raise ValueError(f"order {order} has no email address")
-    if order % 3 == 0:
+    if order % 9 == 0:
         raise TimeoutError(f"the mail server did not respond within {order % 7 + 10} s")
 
 
@@ -65,7 +66,7 @@ def run_instance(url, runner):
     scheduler.add(import_catalog, Every(minutes=1), name="import catalog")
     scheduler.add(simulated_work(1, 2), Cron("0 6 * * mon-fri", "Europe/Paris"), name="daily report")
     scheduler.add(simulated_work(0.1, 0.2), Cron("*/15 * * * *"), name="expire sessions")
-    scheduler.add(send_invoices, Cron("0 2 * * *"), name="send invoices", run_on_start=True)
+    scheduler.add(send_invoices, Cron("0 2 * * *"), name="send invoices", catch_up="1d")
     scheduler.handler("receipt")(send_receipt)
     scheduler.run_forever()
 
@@ -84,6 +85,8 @@ def wait_for_import(store, *, attempt, files):
 def stage_takeover(store, processes):
     for order in range(4100, 4200):
         store.put_job(f"receipt:{order}", "receipt", At(store.now()), kwargs={"order": order})
+    for order in range(4200, 4212):
+        store.put_job(f"receipt:{order}", "receipt", At(store.now() + timedelta(hours=2)), kwargs={"order": order})
     until(lambda: len(store.runs("send mail")) > 24, "enough history for a chart", 120)
     store.pause("expire sessions", reason="database migration", actor="ann")
     store.reschedule("sync stock", Every(seconds=6), reason="reduce load during the sale", actor="bob")
