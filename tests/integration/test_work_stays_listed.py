@@ -320,6 +320,37 @@ def test_late_success_covers_the_lost_slots_of_a_job_with_covers_missed(site):
     assert (site.lost, site.failed) == ([], [])
 
 
+# Hangs and crashes
+
+
+@both_kinds
+def test_slot_whose_call_still_hangs_stays_listed_and_is_rerun_only_by_name(site, kind):
+    site.script = [Work(DAY_MS)]
+    for _ in range(2):
+        site.start(kind, max_runtime=1, lease=6, max_attempts=1)
+    site.until(1.5)
+    assert JobListing(site.store, None, 10).page("hung", "", 0, 10).names == ["job"]
+    assert (site.repair(), site.failed, site.view.needs_rerun, site.calls) == (0, [1], False, [1])
+    site.rerun(1)
+    assert (site.failed, site.calls) == ([], [1, 1])
+
+
+@both_kinds
+@pytest.mark.parametrize(("has_ctx", "calls"), [(True, [1, 2, 3]), (False, [1])])
+def test_repair_after_a_crash_and_a_downtime_makes_the_calls_of_its_plan(site, kind, has_ctx, calls):
+    site.script = [Work(DAY_MS)]
+    site.start(kind, has_ctx=has_ctx)
+    site.until(1.1)
+    site.instance.kill()
+    site.until(3.3)
+    site.calls.clear()
+    site.start(kind, has_ctx=has_ctx, catch_up=0, max_late=1)
+    assert (site.calls, site.lost) == ([], [2, 3])
+    assert site.repair() == len(calls)
+    site.until(3.9)
+    assert (site.calls, site.failed, site.lost) == (calls, [], [])
+
+
 # Retention, purges and edits
 
 
