@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from leaselib._model import lost_slots, repairs
 from leaselib._model.records import JobState
+from leaselib._model.rules.jobs import with_changes
 from leaselib._operations.action import Action
 from leaselib._operations.rerun_targets import read_review
 from leaselib._operations.updates import Change, update_job
@@ -15,7 +16,6 @@ from leaselib._util.timeparse import to_datetime
 
 Target = int | Literal["lost", "failures"]
 """What to dismiss: one slot, all lost slots or all failed slots."""
-_NO_FAILURES: dict[str, object] = {"failures": None, "failed": None}
 
 
 class Dismissal(NamedTuple):
@@ -30,12 +30,10 @@ def plan_dismissal(state: JobState, review: repairs.Review, target: Target, now_
     facts = state.facts
     needed_ms = set(review.failed_slots_ms(now_ms))
     if target == "failures":
-        has_failures = bool(needed_ms) or facts.has_failed
-        changes = _NO_FAILURES if has_failures else {}
-        older_count = sum(lost.slot_count for lost in facts.old_failures)
-        if older_count:
-            changes = changes | lost_slots.replace_all(facts, facts.never_started)
-        count = len(needed_ms) + older_count
+        changes = lost_slots.replace_all(facts, facts.never_started) if facts.old_failures else {}
+        if needed_ms or facts.has_failed:
+            changes |= _clear_failures(with_changes(state, changes), review)
+        count = len(needed_ms) + sum(lost.slot_count for lost in facts.old_failures)
         return _dismissal(state, changes, count or 1)  # A job can count as failed without needing a rerun.
 
     failed_ms = needed_ms | {run.original_ms for run in review.failures}
@@ -49,12 +47,16 @@ def plan_dismissal(state: JobState, review: repairs.Review, target: Target, now_
         changes = lost_slots.remove(state, [original_ms])
         slots_ms = failed_ms & {original_ms}
         count = 1
-    holds_lost_slot = any(lost_slots.is_lost(state, slot_ms) for slot_ms in review.cancelled_ms() - slots_ms)
-    if (
-        needed_ms and needed_ms <= slots_ms and not holds_lost_slot
-    ):  # Earlier tries of the same work must not take their place.
-        return _dismissal(state, changes | _NO_FAILURES, count)
+    if needed_ms and needed_ms <= slots_ms:  # Earlier tries of the same work must not take their place.
+        return _dismissal(state, changes | _clear_failures(with_changes(state, changes), review), count)
     return _dismissal(state, changes | repairs.dismiss_failures(state, review.failures, slots_ms), count)
+
+
+def _clear_failures(state: JobState, review: repairs.Review) -> dict[str, object]:
+    """Drop a job's failures. The cancelled rerun of a slot that stays listed remains, so that repairs leave it out."""
+    held_ms = {slot_ms for slot_ms in review.cancelled_ms() if lost_slots.is_lost(state, slot_ms)}
+    kept_ms = [run.slot_ms for run in review.failures if run.was_cancelled and run.rerun_of_ms in held_ms]
+    return {"failures": kept_ms or None, "failed": None}
 
 
 def _dismissal(state: JobState, changes: dict[str, object], count: int) -> Dismissal:

@@ -275,6 +275,21 @@ def test_cancelled_slot_stays_listed_and_is_rerun_only_by_name(site, kind, cance
     assert (site.calls[-1], site.failed) == (1, [])
 
 
+@pytest.mark.parametrize("dismissed", ["one", "all"])
+def test_dismissing_failures_does_not_let_a_repair_restart_the_cancelled_rerun_of_a_lost_slot(site, dismissed):
+    site.script = [FAILURE, CANCELLABLE]
+    site.start(max_late=1)
+    site.instance.kill()
+    site.until(1.5)
+    site.start(max_late=1)
+    site.until(2.1)
+    site.rerun(1)
+    site.cancel()
+    dismissing = Dismissing(site.store, actor="ann", reason="", timeout=10)
+    assert (dismissing.dismiss("job", site.slot(2)) if dismissed == "one" else dismissing.dismiss_failures("job")) == 1
+    assert (site.repair(), site.lost, site.failed, site.view.failed) == (0, [1], [], False)
+
+
 @both_kinds
 @pytest.mark.parametrize("options", [{"has_ctx": False}, {"covers_missed": True}])
 def test_earlier_failure_does_not_restart_a_cancelled_job_whose_calls_are_alike(site, kind, options):
