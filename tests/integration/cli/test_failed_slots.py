@@ -89,7 +89,7 @@ def test_cancel_says_how_to_repeat_the_run_that_a_repair_leaves_out(cli, db):
     slot = db.add_run("sync", "running")
     warning = cli("cancel", db.url, "sync").err
     assert db.store.finish("sync", slot, "secret-token-1", "failed", error=db.store.get("sync", slot).error)
-    assert overview(db.store)[0].failed_slots == ()
+    assert overview(db.store)[0].failed_slots == (slot,)
     assert suggested("rerun", warning)[-2:] == ["sync", format_iso(slot)]
     assert cli("rerun", db.url, "--all-failures", "--json").json()["queued"] == 0
 
