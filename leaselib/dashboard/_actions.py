@@ -94,7 +94,7 @@ def _run(store: Store, form: Submission) -> None:
 
 def _rerun(store: Store, form: Submission) -> Run:
     slot = _slot(form)
-    if "if_needed" in form.fields:
+    if "if_needed" in form.fields:  # The job pages of release 0.7 submit this.
         (job,) = overview(store, [form.job])
         if not job.failed_slots and not job.lost:
             raise ActionRejectedError("This job needs no rerun any more. Nothing was changed.")

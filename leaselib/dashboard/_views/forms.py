@@ -91,19 +91,16 @@ class JobForms(Forms):
         )
 
     def _run_forms(self) -> list[Html | None]:
-        """Return the forms that start runs. If one run does all the missing work, there is only one."""
+        """Return the forms that start runs. If any run does all the missing work, there is only one."""
         job = self.job
         if job.waiting_one_off:
             return [self.form("run", note(EXTRA_RUN_NOTE)), self._move_form()]
-        missing = [*job.failed_slots, *(lost.last for lost in job.lost)]
-        if missing and job.needs_rerun and (job.covers_missed or _is_one_off(job)):
-            # A page that is out of date must not repeat a slot that has been repaired since.
-            fields = hidden("slot", to_ms(max(missing))), hidden("if_needed", 1)
-            button = element("button", "Start 1 run")
-            return [self.form("rerun", *fields, title="Rerun (1 run)", button=button) or self.form("run")]
         if not job.needs_rerun:
             return [self.form("run")]
-        return [self.plan_button("rerun_missing", "Rerun missing work"), self.form("run", note(NO_REPAIR_NOTE))]
+        repair = self.plan_button("rerun_missing", "Rerun missing work")
+        if job.covers_missed or _is_one_off(job):
+            return [repair or self.form("run")]
+        return [repair, self.form("run", note(NO_REPAIR_NOTE))]
 
     def run_toolbar(self, run: Run) -> Html | None:
         """Return the forms that apply to a finished run."""

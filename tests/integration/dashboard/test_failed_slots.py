@@ -7,7 +7,7 @@ import pytest
 from leaselib import overview
 from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
-from tests.support.dashboard import SampleStore, allow_all, fetch, hidden_fields
+from tests.support.dashboard import SampleStore, allow_all, confirm_plan, fetch, hidden_fields
 from tests.support.stored_runs import run
 
 
@@ -44,9 +44,14 @@ def test_failed_one_off_has_one_repair_button_that_repeats_no_success(store):
     app = dashboard(store, authorize=allow_all)
     assert "act rerun" not in fetch(app, f"/run?job=mail&slot={to_ms(earlier_try.slot)}").body
     page = fetch(app, "/job?name=mail")
-    assert page.findall(r"<summary>(R\w*un[^<]*)") == ["Rerun (1 run)"]
+    assert "Run now" not in page.text
+    form = hidden_fields(page.body, "rerun_missing")
+    plan = fetch(app, "/act", form)
+    assert "Start the repair (1 call)" in plan.text
     run(store, "mail", slot_ms=to_ms(store.now()), reason="manual", sets_due=False)
-    assert "needs no rerun any more" in fetch(app, "/act", hidden_fields(page.body, "rerun")).text
+    assert "No failed or lost slots are listed" in confirm_plan(app, plan).text
+    earlier_form = form | {"act": "rerun", "slot": to_ms(earlier_try.slot), "if_needed": 1}
+    assert "needs no rerun any more" in fetch(app, "/act", earlier_form).text
 
 
 @pytest.mark.parametrize("error", ["cancelled by ann", "OSError"])

@@ -13,7 +13,7 @@ from leaselib._util.formatting import format_iso
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._queries import HISTORY_RUNS
 from leaselib.testing import Simulation
-from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
 from tests.support.fast_polling import override_timing
 from tests.support.markup import CONTROL_CHARACTERS, HOSTILE_MARKUP, assert_no_injected_markup
 from tests.support.waiting import until
@@ -22,6 +22,10 @@ from tests.support.waiting import until
 def follow(app, page, pattern):
     """Fetch the first link after a pattern."""
     return fetch(app, "/" + unescape(page.findall(f'{pattern}.*?href="(.*?)"')[0]))
+
+
+def repair(app, page):
+    return confirm_plan(app, fetch(app, "/act", hidden_fields(page.body, "rerun_missing")))
 
 
 def submit(app, page, action):
@@ -86,9 +90,9 @@ def test_failed_one_off_offers_a_rerun_until_it_succeeds(is_stored):
     override_timing(scheduler, action_poll_interval_ms=20)
     with scheduler:
         until(store.instances, "the instance to register")
-        submit(app, page_after(1), "rerun")
-        submit(app, page_after(2), "rerun")
-        assert 'value="rerun"' not in page_after(3).body
+        repair(app, page_after(1))
+        repair(app, page_after(2))
+        assert 'value="rerun_missing"' not in page_after(3).body
     assert slots == [due] * 3
 
 
@@ -194,8 +198,9 @@ def test_missed_one_off_can_be_rerun(store):
     app = dashboard(store, authorize=allow_all)
     with scheduler:
         until(lambda: "Missed The run due" in fetch(app, "/job?name=stale").text, "the miss")
-        assert "It had no run" in submit(app, fetch(app, "/job?name=stale"), "rerun").text
+        repair(app, fetch(app, "/job?name=stale"))
         assert until(lambda: slots, "the rerun") == [slot]
+        assert "It had no run" in fetch(app, f"/run?job=stale&slot={to_ms(store.runs('stale')[0].slot)}").text
 
 
 def test_only_a_stored_job_can_be_deleted(store):
