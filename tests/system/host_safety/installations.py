@@ -25,7 +25,7 @@ def apache_site(style, daemon_options="", **site_options):
             shutil.copytree(source, site.folder / source.name, ignore=shutil.ignore_patterns("docs", "*.po"))
         (site.folder / "shop.wsgi").write_text("from web import app as application")
         config = APACHE_CONFIG.replace("WSGIDaemonProcess shop", f"WSGIDaemonProcess shop {daemon_options}")
-        config += "WSGIScriptAlias / {folder}/shop.wsgi process-group=shop application-group=%{{GLOBAL}}"
+        config = config.replace("WSGIImportScript", "WSGIScriptAlias /")  # The manual's way to load before a request.
         (site.folder / "config").write_text(config.format(folder=name, port=site.port, modules=APACHE_MODULES))
         for path in (site.folder, site.folder / "facts"):
             if os.getuid() == 0:
