@@ -22,6 +22,11 @@ def note_handler_thread() -> None:
     _has_run_handlers.add(os.getpid())
 
 
+def has_run_handlers() -> bool:
+    """Return whether this process has called a handler."""
+    return os.getpid() in _has_run_handlers
+
+
 def after_fork_in_parent() -> None:
     """React to a fork that no handler has caused."""
     purpose = detection.fork_purpose()
@@ -33,7 +38,7 @@ def after_fork_in_parent() -> None:
             scheduler._leave_jobs_to_workers()
     # Celery's pool may replace a child only days later, when nobody is reading the log.
     will_fork_again = purpose == "celery" and any(scheduler._is_started() for scheduler in registry.schedulers)
-    if will_fork_again or os.getpid() in _has_run_handlers:
+    if will_fork_again or has_run_handlers():
         _warn_once()
 
 

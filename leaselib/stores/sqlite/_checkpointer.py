@@ -25,27 +25,33 @@ class Checkpointer:
     """Checkpoint between the transactions of one connection, without waiting for readers or writers.
 
     Attributes:
-        due_s: The time from which `run` should be called again.
+        due_s: From when to call `run` again, after a write (True) and after a read (False).
     """
 
     def __init__(self, db: sqlite3.Connection, connect_again: Callable[[], sqlite3.Connection | None]) -> None:
-        self.due_s = 0.0
+        self.due_s = {True: 0.0, False: 0.0}
         self._db = db
         self._connect_again = connect_again
         self._lock_holder: sqlite3.Connection | None = None
+        self._seen_version: tuple[int, int] | None = None
         self._copied_version: tuple[int, int] | None = None
 
-    def run(self) -> None:
-        """Copy new commits into a shared database. A failure loses nothing, because they stay in the -wal file."""
+    def run(self, *, after_write: bool) -> None:
+        """Copy new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
+
+        After a read, wait until the application has paused. Its deferred transactions fail if they meet a write lock.
+        """
         try:
             version = (self._db.execute("PRAGMA data_version").fetchall()[0][0], self._db.total_changes)
-            if version != self._copied_version and _schema.has_foreign_tables(self._db) and self._checkpoint():
+            is_wanted = version != self._copied_version and (after_write or version == self._seen_version)
+            self._seen_version = version
+            if is_wanted and _schema.has_foreign_tables(self._db) and self._checkpoint():
                 self._copied_version = version
         except sqlite3.Error as error:
             if is_locked(error):
                 return  # Try again after the next transaction.
             self.close()  # If the cause remains, such as a full disk, the store's own writes report it.
-        self.due_s = now_s() + INTERVAL_S
+        self.due_s[after_write] = now_s() + INTERVAL_S
 
     def close(self) -> None:
         """Close the second connection, if there is one."""

@@ -96,8 +96,8 @@ class SQLiteConnection:
                 file.db.execute("COMMIT")
                 if write:
                     self._end_write(file, now_s() - started_s, has_changes=file.db.total_changes != changes_before)
-                if started_s >= file.checkpointer.due_s and not self._config.read_only:
-                    file.checkpointer.run()
+                if started_s >= file.checkpointer.due_s[write] and not self._config.read_only:
+                    file.checkpointer.run(after_write=write)
             except BaseException as error:
                 self._recover(error)
                 raise

@@ -66,10 +66,13 @@ class DatabaseFile:
             if original_id is not None and _identify(path) == original_id:
                 Path(path).unlink()
 
-    def close(self) -> None:
-        """Close the connections and the -wal descriptor."""
+    def close(self, *, will_reopen: bool = False) -> None:
+        """Close the connections and the -wal descriptor. With `will_reopen`, keep the file marked as in use."""
         self.checkpointer.close()
-        _pins.unpin(self.pins)
+        if will_reopen:
+            _pins.keep_until_reopened(self.pins)
+        else:
+            _pins.unpin(self.pins)
         self.db.close()
         if self.wal_fd is not None:
             os.close(self.wal_fd)

@@ -11,6 +11,7 @@ import os
 import threading
 import weakref
 
+from leaselib._process import fork_guard
 from leaselib.stores._connection import Deadline
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._file import DatabaseFile, open_file
@@ -45,14 +46,14 @@ class FileHandle:
             self.file = open_file(self._config)
         return self.file
 
-    def close(self) -> None:
-        """Close the database if it is open."""
+    def close(self, *, will_reopen: bool = False) -> None:
+        """Close the database if it is open. See `DatabaseFile.close`."""
         file = self.file
         if file is None:
             return
         self.file = None
         if self.pid == os.getpid():
-            file.close()
+            file.close(will_reopen=will_reopen)
         else:
             # The fork bypassed Python's hooks, as in uWSGI. SQLite forbids closing a connection in a child process.
             _inherited_files.append(file)
@@ -71,7 +72,7 @@ def _before_fork() -> None:
     for handle in list(_handles):
         if handle.pid == os.getpid() and handle.lock.acquire(timeout=deadline.left()):
             _locked_for_fork.append(handle)
-            handle.close()
+            handle.close(will_reopen=fork_guard.has_run_handlers())  # A server's master may never use it again.
 
 
 def _after_fork() -> None:

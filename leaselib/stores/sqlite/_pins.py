@@ -51,6 +51,7 @@ class Pin:
 
 
 _unlocked: deque[Pin] = deque()  # It has no lock, because the garbage collector can call `unpin` in any thread.
+_kept: dict[str, list[Pin]] = {}
 
 
 def pin(database: str) -> list[Pin]:
@@ -62,15 +63,23 @@ def pin(database: str) -> list[Pin]:
             with suppress(OSError):  # The store also works without pins, as it does on other systems.
                 pins.append(_reuse(path) or _open(database, path))
                 _set_lock(pins[-1], fcntl.F_RDLCK, start, length)
+        unpin(_kept.pop(database, []))
     return pins
+
+
+def keep_until_reopened(pins: list[Pin]) -> None:
+    """Release the locks only when the database is pinned again. The application's connections may depend on them."""
+    for held in pins:
+        _kept.setdefault(held.database, []).append(held)
 
 
 def unpin(pins: list[Pin]) -> None:
     """Release the locks, so that the last connection to close can remove the -wal and -shm files."""
     if sys.platform == "linux":
         for held in pins:
-            with suppress(OSError):
-                _set_lock(held, fcntl.F_UNLCK, 0, 0)
+            if held.pid == os.getpid():
+                with suppress(OSError):
+                    _set_lock(held, fcntl.F_UNLCK, 0, 0)
             _unlocked.append(held)
 
 

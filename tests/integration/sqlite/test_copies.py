@@ -10,8 +10,9 @@ import psutil
 import pytest
 
 from leaselib import SQLiteStore
+from leaselib._process import fork_guard
 from leaselib.stores.sqlite import _checkpointer
-from tests.support.sqlite_files import check_integrity, claim, pooled_file, slot
+from tests.support.sqlite_files import check_integrity, claim, forked, pooled_file, slot
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has locks that belong to a descriptor.")
 
@@ -47,7 +48,7 @@ def checkpoints(store, shop):
                     seen.append("writers excluded")
 
     file = pooled_file(store)
-    file.checkpointer.due_s = 0
+    file.checkpointer.due_s = {True: 0, False: 0}
     file.db.set_trace_callback(observe)
     return seen
 
@@ -81,6 +82,21 @@ def test_copying_in_this_process_does_not_cut_it_off_from_the_others(store, shop
     assert len(store.jobs()) == 3
 
 
+@linux_only
+@pytest.mark.system
+@pytest.mark.parametrize("runs_jobs", [True, False], ids=["job", "master"])
+def test_fork_keeps_the_file_in_use_only_in_a_process_that_runs_jobs(store, shop, path, monkeypatch, runs_jobs):
+    monkeypatch.setattr(fork_guard, "has_run_handlers", lambda: runs_jobs)
+    monkeypatch.setattr(fork_guard, "_warn_once", lambda: None)
+    shop.close()
+    assert forked(lambda: claim(store, "job", slot(0), "token")) == "won"
+    subprocess.run([sys.executable, "-S", "-c", ORDER_FROM_ANOTHER_PROCESS, path], check=True)
+    assert path.with_name(f"{path.name}-wal").exists() == runs_jobs
+    store.ping()
+    store.close()
+    assert [file.name for file in path.parent.iterdir()] == [path.name]
+
+
 def test_last_connection_still_removes_the_side_files(store, shop, path):
     order(shop)
     store.ping()
@@ -100,8 +116,20 @@ def test_closed_stores_keep_few_descriptors(tmp_path, shop, store):
     assert len(mine) <= 8, mine
 
 
-@pytest.mark.parametrize("operation", [lambda store: store.jobs(), lambda store: claim(store, "job", slot(0), "token")])
-def test_copy_has_the_commits_from_before_a_read_or_a_write(store, shop, path, checkpoints, operation):
+def poll_twice(store):
+    store.jobs()
+    store.jobs()
+
+
+def test_polls_leave_the_write_lock_to_a_busy_application(store, shop, checkpoints):
+    for _ in range(5):
+        order(shop)
+        store.jobs()
+    assert checkpoints == []
+
+
+@pytest.mark.parametrize("operation", [poll_twice, lambda store: claim(store, "job", slot(0), "token")])
+def test_copy_has_the_commits_from_before_a_pause_or_a_claim(store, shop, path, checkpoints, operation):
     order(shop, 50)
     operation(store)
     assert orders_in_copy(path) == 50
@@ -111,7 +139,7 @@ def test_copy_has_the_commits_from_before_a_read_or_a_write(store, shop, path, c
 def test_checkpoint_neither_races_a_writer_nor_waits_for_it(store, shop, path, checkpoints):
     order(shop)
     shop.execute("BEGIN IMMEDIATE")
-    store.jobs()
+    poll_twice(store)
     assert checkpoints == []
     shop.execute("ROLLBACK")
     store.jobs()
@@ -123,23 +151,23 @@ def test_commits_that_a_reader_held_back_are_copied_later(store, shop, path, che
         reader.execute("BEGIN")
         reader.execute("SELECT * FROM orders").fetchall()
         order(shop)
-        store.jobs()
+        poll_twice(store)
     store.jobs()
     assert orders_in_copy(path) == 1
 
 
 def test_idle_file_is_not_locked_again(store, checkpoints):
-    store.jobs()
+    poll_twice(store)
     checkpoints.clear()
-    store.jobs()
+    poll_twice(store)
     assert checkpoints == []
 
 
 def test_busy_file_is_checkpointed_only_once_per_interval(store, shop, checkpoints, monkeypatch):
     monkeypatch.setattr(_checkpointer, "INTERVAL_S", 3600)
-    for _ in range(5):
+    for number in range(5):
         order(shop)
-        store.jobs()
+        claim(store, "job", slot(number), "token")
     assert len(checkpoints) == 1
 
 
