@@ -256,7 +256,7 @@ def gevent_spawner() -> Callable[[Callable[[], None]], object] | None:
 
 
 def gunicorn_worker() -> Any:
-    """Return gunicorn's `Worker` object for this process, or None. Its `pid` is a text until the fork has returned."""
+    """Return this process's gunicorn `Worker`, or None. Its `pid` is a string until the fork has returned."""
     for frame in (*_current_stack(), *_thread_stack(threading.main_thread())):
         if _function(frame) == _GUNICORN_FORK:
             worker = frame.f_locals.get("worker")

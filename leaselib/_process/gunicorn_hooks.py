@@ -1,4 +1,4 @@
-"""Keep a gunicorn worker from cutting off jobs. Its settings are a copy, so no other process changes."""
+"""Keep a gunicorn worker from cutting off jobs. Each worker has its own copy of the settings that we change."""
 
 from __future__ import annotations
 

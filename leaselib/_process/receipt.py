@@ -49,7 +49,8 @@ class StartReceipt:
             _log.error(
                 "No jobs run yet. Process %d is a server's master, so it left start() to the workers that it forks, "
                 "but none has started the jobs within %d s. Call start() while the application loads, and do not wait "
-                "for a job there. Leave it started: no hook may call stop() or set LEASELIB_DISABLED in every worker.",
+                "for a job there. Leave it started: no hook may call stop() or set LEASELIB_DISABLED in every worker. "
+                "If the application is still loading, its jobs will start afterwards.",
                 os.getpid(),
                 WAIT_S,
             )

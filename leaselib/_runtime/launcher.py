@@ -109,8 +109,8 @@ class ProcessLauncher:
             if not self._is_running():
                 self._start_after(delay_s)
                 self._early_exit_hint.enable()
-                if delay_s == 0 and self._is_owed_to_master():  # A hook has stopped the delayed start.
-                    threads.spawn_without_waiting("start-check", self._sleep_and_confirm)
+                if delay_s == 0 and self._has_unsigned_receipt():  # A hook has stopped the delayed start.
+                    threads.spawn_without_waiting("start-check", self._sleep_and_finish_start)
 
     def start_if_pending(self) -> None:
         with self.lock:
@@ -236,19 +236,19 @@ class ProcessLauncher:
             _log.exception("No jobs run in process %d, because the scheduler could not start.", os.getpid())
         if self.start_pending:  # This process has turned out to be a master, as after gunicorn's `--daemon`.
             self._receipt.expect()
-        self._confirm_start()
+        self._finish_start()
         fork.exit_after_application_threads()
 
-    def _is_owed_to_master(self) -> bool:
+    def _has_unsigned_receipt(self) -> bool:
         return self._forked and not self._receipt.is_signed
 
-    def _sleep_and_confirm(self) -> None:
+    def _sleep_and_finish_start(self) -> None:
         clock.sleep(detection.START_DELAY_S)
-        if self._is_owed_to_master():
-            self._confirm_start()
+        if self._has_unsigned_receipt():
+            self._finish_start()
 
-    def _confirm_start(self) -> None:
-        """If the engine is running after the server's hooks, do what was left to it."""
+    def _finish_start(self) -> None:
+        """If the server's hooks have left the engine running, sign the receipt and do what the master deferred."""
         if not self._is_running():
             return
         if self._forked:

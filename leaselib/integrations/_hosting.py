@@ -103,7 +103,7 @@ class HostedScheduler(Scheduler):
             for description in self._describe_small_pools():
                 _log.warning("%s", description)
             return
-        if detection.is_master():  # It must have no threads when it forks, so its workers check.
+        if detection.is_master():  # It may fork while a thread of ours polls, so its workers check.
             self._process.after_delayed_start = self._check_in_server
             return
 
