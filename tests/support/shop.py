@@ -1,5 +1,7 @@
 """A simulated application with one job, and the operator's commands."""
 
+import json
+
 from leaselib import Every, Scheduler, overview
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
@@ -43,6 +45,11 @@ class Shop:
 
     def repair(self, *words, code=0):
         return self.command("rerun", "--missing", *words, code=code)
+
+    def repair_as_json(self, *words):
+        """Return the result without the lines of progress, which a slow machine adds to standard error."""
+        self.repair("--json", *words)
+        return json.loads(self.out)
 
     @property
     def view(self):

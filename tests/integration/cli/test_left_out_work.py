@@ -1,6 +1,5 @@
 """Bulk repairs leave out cancelled and hung work, and no view asks for a call that the plan would not make."""
 
-import json
 from contextlib import ExitStack
 from datetime import timedelta
 from functools import partial
@@ -50,7 +49,7 @@ def cancel(shop):
 
 def asks_for_rerun(shop):
     """Return whether the views ask for a rerun, and check that they all agree with the plan."""
-    has_calls = any(row["calls"] for row in json.loads(shop.repair("--dry-run", "--json"))["plan"])
+    has_calls = any(row["calls"] for row in shop.repair_as_json("--dry-run")["plan"])
     for command in ("status", "failures"):
         text = shop.command(command)
         assert has_calls or not any(words in text for words in ("--missing", "need a rerun", "needs a rerun"))
@@ -60,7 +59,7 @@ def asks_for_rerun(shop):
 
 def assert_left_out(shop, cause):
     calls = len(shop.calls)
-    (row,) = json.loads(shop.repair("--dry-run", "--json"))["plan"]
+    (row,) = shop.repair_as_json("--dry-run")["plan"]
     assert (row["calls"], row["left_out"]) == (0, [cause])
     assert cause in shop.repair("--dry-run")
     assert not asks_for_rerun(shop)

@@ -1,7 +1,6 @@
 """`rerun --missing` shows what it will call, and calls nothing else."""
 
 import io
-import json
 from contextlib import ExitStack, nullcontext
 from functools import partial
 
@@ -45,7 +44,7 @@ def test_repair_makes_the_calls_of_its_plan(open_shop, kind, options, calls):
     shop.simulation.advance(minutes=4)
     assert f"job {calls} 1 failed, 4 lost" in shop.repair("--dry-run")
     assert (shop.missing, shop.store.audit_log()) == (5, [])
-    result = json.loads(shop.repair("--json"))
+    result = shop.repair_as_json()
     assert result["plan"][0]["calls"] == result["done"] == len(shop.calls) - 1 == calls
     assert ("dismiss" in [entry.action for entry in shop.store.audit_log()]) == (options == {"plain": True})
     assert shop.repair() == "No failed or lost slots are listed."
@@ -231,7 +230,7 @@ def test_plan_counts_the_dead_run_that_it_continues(open_shop, kind, options, ca
     shop.simulation.advance(minutes=30)
     shop.simulation.start()
     shop.simulation.advance(seconds=10)
-    result = json.loads(shop.repair("--json"))
+    result = shop.repair_as_json()
     assert result["plan"][0]["calls"] == result["done"] == len(shop.calls) - 1 == calls
     assert (shop.missing, shop.view.unfinished) == (0, ())
 
