@@ -82,9 +82,7 @@ def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
     ("seed", "pattern"),
     [
         pytest.param(3_003, r"S45: the displaced slots .* vanished", id="displaced slot is listed nowhere"),
-        pytest.param(
-            3_022, r"S45: the failed slots .*0\] of (?!digest)\S+ vanished before", id="old failure is forgotten"
-        ),
+        pytest.param(3_009, r"S45: the failed slots .* of digest:broken vanished", id="old failure is forgotten"),
         pytest.param(3_001, r"S45: the failed slots .* of digest:once.* vanished", id="retention deletes a failure"),
         pytest.param(3_001, r"S45: the lost slots .* vanished in a purge", id="purge in a downtime hides lost slots"),
         pytest.param(3_004, r"S45: the cancelled slots .* vanished", id="cancelled run is not listed"),

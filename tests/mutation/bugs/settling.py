@@ -74,30 +74,34 @@ def dismissal_of_one_slot_takes_all(original, state, review, target, now_ms):
     return original(state, review, "lost", now_ms)
 
 
-@wrapper("_model.old_failures:need_moving", Workday("S45", first=3_000))
+@wrapper("_model.old_failures:need_moving", Workday("S45", first=3_009))
 def failures_leave_the_list_with_their_runs(original, *args):
     return False
 
 
-@wrapper("_monitoring.expiry:_describe_missing_work", Workday("S45", first=3_000))
+@wrapper("_monitoring.expiry:_describe_missing_work", Workday("S45", first=3_015))
 def retention_deletes_missing_work(original, *args):
     return ""
 
 
-@wrapper("_model.lost_slots:describe_dropped", Workday("S45", first=3_019))
-def warning_does_not_name_the_dropped_slots(original, dropped):
-    return "Some slots were dropped."
+edit(
+    "warning_does_not_name_the_dropped_slots",
+    "_model.lost_slots:describe_dropped",
+    "{describe(dropped)}",
+    "some",
+    Workday("S45", first=3_019),
+)
 
 
 # Displaced slots
 
 
-@wrapper("_model.displaced:displaced_slots_ms", Workday("S45", first=3_000))
+@wrapper("_model.displaced:displaced_slots_ms", Workday("S45", first=3_003))
 def displaced_slot_is_only_skipped(original, *args):
     return set()
 
 
-@wrapper("_model.displaced:displaced_slots_ms", Workday("S47", first=3_000))
+@wrapper("_model.displaced:displaced_slots_ms", Workday("S47", first=3_003))
 def every_slot_during_a_rerun_is_lost(original, facts, schedule, run):
     first_slots_ms = original(facts, schedule, run)
     return first_slots_ms | {schedule.next_ms(slot_ms) for slot_ms in first_slots_ms} - {None}
@@ -127,7 +131,7 @@ def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
     return run
 
 
-@wrapper("_model.repairs:record_late_success", Workday("S44", first=3_000))
+@wrapper("_model.repairs:record_late_success", Workday("S44", first=3_002))
 def late_success_is_ignored(original, *args, **kwargs):
     return {}
 
@@ -137,16 +141,16 @@ edit(
     "_core.attempts.lifecycle:AttemptLifecycle.end",
     "not attempt.abort.seen",
     "True",
-    Workday("S45", first=3_000),
+    Workday("S45", first=3_012),
 )
 
 
-@wrapper("_model.repairs:Review.cancelled_ms", Workday("S46", first=3_000))
+@wrapper("_model.repairs:Review.cancelled_ms", Workday("S46", first=3_010))
 def bulk_repair_reruns_cancelled_runs(original, review):
     return set()
 
 
-@wrapper("_model.fleet:Fleet.hung_slots_ms", Workday("S46", first=3_000))
+@wrapper("_model.fleet:Fleet.hung_slots_ms", Workday("S46", first=3_002))
 def bulk_repair_reruns_hung_calls(original, *args):
     return set()
 

@@ -28,6 +28,7 @@ def take_census(world):
             "census",
             job=view.name,
             due_ms=world.records[view.name]["due_ms"],
+            is_hidden=bool(world.records[view.name]["is_hidden"]),
             lost=[[to_ms(slots.first), to_ms(slots.last)] for slots in view.lost],
             failed_ms=[to_ms(slot) for slot in view.failed_slots],
             running_ms=[to_ms(run.rerun_of or run.slot) for run in view.unfinished],

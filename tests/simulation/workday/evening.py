@@ -10,6 +10,7 @@ from tests.simulation.workday.world import MAX_WAIT_MS, now_ms, sleep_ms, to_ms,
 from tests.support.virtual_stores import REAL_TIMEOUT_S
 
 KEPT_FAILURES = 100
+QUEUE_SIZE = 40
 QUIET_MS = 6_000
 """The queued reruns count as done once none has started for this long."""
 MAX_ROUNDS = 8
@@ -21,9 +22,10 @@ def repair_everything(world, clients):
     world.log("evening")
     wait_until(lambda: all(call["ended_ms"] for call in world.calls()))
     usage = _usage_of_rerun()  # Release 0.4 lacks three of the flags.
-    take_census(world)
+    most_failures = max((len(census["failed_ms"]) for census in take_census(world).values()), default=0)
     for view in _overview(world):
         failed_ms = _kept_failures_ms(world, view.name) if "--all-failures" in usage else []
+        failed_ms += map(to_ms, getattr(view, "failed_slots", ()))
         world.log("listed", job=view.name, lost_count=sum(slots.count for slots in view.lost), failed_ms=failed_ms)
     of_failures = "--all-failures" if "--all-failures" in usage else "--failed"
     if "--missing" in usage and world.plan.seed % 3:
@@ -32,6 +34,9 @@ def repair_everything(world, clients):
     else:
         repeated = [(of_failures,), ("--lost", "--yes")]
         clients.command("rerun", of_failures)
+        for _ in range(QUEUE_SIZE, most_failures, QUEUE_SIZE):
+            _wait_for_reruns(world)
+            clients.command("rerun", of_failures)
         if "--follow" in usage and world.plan.seed >= FIRST_SMALL_SEED:  # On other days, some jobs have no instance.
             _follow(world, clients, "--lost", "--follow", "--yes")
         else:

@@ -18,7 +18,7 @@ from itertools import pairwise
 
 from tests.simulation.workday.day import work_of
 from tests.simulation.workday.ledger import blocking_attempts, is_skipped_by_pause
-from tests.simulation.workday.plan import CENSUS_INTERVAL_MS, LEASE_MS, RECORDING_MS, Definition
+from tests.simulation.workday.plan import LEASE_MS, RECORDING_MS, Definition
 from tests.simulation.workday.work_checks import client_of, dismissed_slots
 from tests.support.history import Violation
 
@@ -38,17 +38,22 @@ def _keeps_one_schedule(day, job):
 
 
 def _check_censuses(day, job):
-    """Report the slots that two consecutive censuses lack. One census can fall between two writes."""
+    """Report the slots that two consecutive censuses lack. One census can fall between two writes.
+
+    A job that a deploy or a purge has hidden shows nothing. Its slots must be listed when it comes back.
+    """
     first = next(record for record in day.entries("record", job) if record.schedule)
     account = _Account(day, job, first)
     reported_ms = set()
-    for (census, before), (_, after) in pairwise((one, account.vanished(one)) for one in day.entries("census", job)):
+    censuses = [census for census in day.entries("census", job) if not census.is_hidden]
+    for (census, before), (_, after) in pairwise((one, account.vanished(one)) for one in censuses):
         by_fate = defaultdict(list)
         for slot_ms in sorted(before & after - reported_ms):
             by_fate[_fate(day, job, slot_ms)].append(slot_ms)
             reported_ms.add(slot_ms)
+        previous_ms = max((one.at_ms for one in censuses if one.at_ms < census.at_ms), default=0)
         purges = [call for call in day.entries("client", job) if call.method == "purge"]
-        cause = " in a purge" * any(0 <= census.at_ms - call.at_ms <= CENSUS_INTERVAL_MS + 1_000 for call in purges)
+        cause = " in a purge" * any(previous_ms <= call.ended_ms and call.at_ms <= census.at_ms for call in purges)
         for fate, slots_ms in by_fate.items():
             yield Violation("S45", f"the {fate} slots {slots_ms[:5]} of {job} vanished{cause} before {census.at_ms}")
 

@@ -413,12 +413,15 @@ def _list_day(seed: int) -> Plan:
     """Return a day with workers to spare, whose job `slow` outlasts its interval."""
     rng = Random(f"list-{seed}")
     slow = Definition(10_000, work_ms=rng.choice((7_000, 13_000, 26_000)))
-    in_code = {"tick": _list_job(rng), "report": _list_job(rng), "slow": slow}
-    stored = {"sync:steady": _list_job(rng), "mail:steady": replace(_list_job(rng), may_overlap=rng.random() < 1 / 2)}
+    in_code = {"tick": replace(_list_job(rng), limit_ms=4_000), "report": _list_job(rng), "slow": slow}
+    stored = {
+        "sync:steady": replace(_list_job(rng), limit_ms=4_000),
+        "mail:steady": replace(_list_job(rng), may_overlap=rng.random() < 1 / 2),
+    }
     program = Program("web", rng.choice((1, 1, 2)), 12, in_code, dict.fromkeys(("sync", "mail", "digest")))
     actions = [Action("put_job", 1_000, job=job, definition=definition) for job, definition in stored.items()]
     incidents = (_long_failure, _hang, _cancellations, _kill, _purge, _displacement, _expiring_one_off)
-    last = _scattered_failures if seed % 20 == 19 else _repeated_repairs
+    last = {9: _many_failures, 19: _scattered_failures}.get(seed % 20, _repeated_repairs)
     for incident in (*rng.sample(incidents, 4), last):
         at_ms = max(action.at_ms + action.duration_ms for action in actions) + rng.randrange(25_000, 35_000)
         actions += incident(rng, program, rng.choice(("tick", "report", *stored)), at_ms)
@@ -444,11 +447,18 @@ def _bulk_repair(rng: Random, job: str, at_ms: int) -> Action:
 
 def _long_failure(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
     """Let a job fail more often than its history holds. An operator repairs it, possibly too early, or gives up."""
+    job = "sync:steady" if ":" in job else "tick"  # Their short limits let the store delete a run after 74 seconds.
     duration_ms = rng.choice((70_000, 130_000))
     reaction_ms = at_ms + duration_ms + rng.randrange(-30_000, 10_000)
     dismissal = Action(rng.choice(("dismiss", "dismiss_failures")), reaction_ms, job=job)
     reaction = rng.choice(([], [dismissal], [_bulk_repair(rng, job, reaction_ms)]))
     return [Action("break_job", at_ms, job=job, duration_ms=duration_ms), *reaction]
+
+
+def _many_failures(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:
+    """Let a job fail more often than any history keeps failures."""
+    creation = Action("put_job", at_ms, job="digest:broken", definition=Definition(5_000, work_ms=100))
+    return [creation, Action("break_job", at_ms + 3_000, job=creation.job, duration_ms=560_000)]
 
 
 def _scattered_failures(rng: Random, program: Program, job: str, at_ms: int) -> list[Action]:

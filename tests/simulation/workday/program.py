@@ -132,9 +132,10 @@ class Instance:
         fails = rng.random() < plan.failure_rate and ctx.job not in self._world.fixed_jobs
         fails |= ctx.job in self._world.broken_jobs
         style = rng.choice(plan.styles)
-        if ctx.job in self._world.hangs_ms:
-            work_ms, style = self._world.hangs_ms.pop(ctx.job), "plain"
         try:
+            if ctx.job in self._world.hangs_ms:  # Only a watchful handler looks at the signal afterwards.
+                sleep_ms(self._world.hangs_ms.pop(ctx.job))
+                work_ms, style = 0, style if style == "watchful" else "plain"
             call["left_early"] = work(ctx, EVENING_WORK_MS if self._world.is_evening else work_ms, style)
         finally:
             call["ended_ms"] = now_ms()
