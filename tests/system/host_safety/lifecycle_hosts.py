@@ -83,7 +83,8 @@ HOSTS = {
     "uvicorn": Host("uvicorn", "uvicorn asgi:app --port {PORT}", (STOP,), ALL_STYLES),
     "uvicorn workers": Host(
         "uvicorn",
-        "uvicorn asgi:app --port {PORT} --workers 2 --timeout-worker-healthcheck 60",
+        # A new worker must load within this time. The parent also waits this long if a worker exits during a check.
+        "uvicorn asgi:app --port {PORT} --workers 2 --timeout-worker-healthcheck 15",
         ALL_EVENTS,
         recycling=f"--limit-max-requests {REQUEST_LIMIT}",
     ),

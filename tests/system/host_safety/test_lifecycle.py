@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -39,6 +40,8 @@ OBSTACLES = ("garbage collection", "slow import")
 IN_HOOK = "hook"
 """The style in which gunicorn's `when_ready` hook starts the scheduler, instead of the application."""
 PATIENCE_S = 40
+LIMIT_NOTICED_S = 1.5
+"""An asynchronous worker serves for up to a second after its request limit, even if nothing postpones the recycling."""
 
 
 @contextlib.contextmanager
@@ -103,18 +106,21 @@ def recycle(site, host, pid):
         (site.folder / "leak").touch()
         return
 
-    def is_past_limit():
-        request(site)
-        return count(site, "response", pid) > REQUEST_LIMIT + 2
+    def request_until(condition, what):
+        def is_over():
+            request(site)
+            return has_exited(pid) or condition()
 
-    def is_recycled():
-        request(site)
-        return has_exited(pid)
+        until(is_over, what, PATIENCE_S)
 
     if host.postpones_recycling:
-        until(lambda: has_exited(pid) or is_past_limit(), "requests beyond the limit", PATIENCE_S)
+        request_until(lambda: count(site, "response", pid) >= REQUEST_LIMIT, "the request limit")
+        noticed = time.monotonic() + LIMIT_NOTICED_S
+        request_until(lambda: time.monotonic() > noticed, "the worker to notice the limit")
+        requests = count(site, "request", pid)
+        request_until(lambda: count(site, "request", pid) > requests, "a request beyond the limit")
         (site.folder / "end").touch()
-    until(is_recycled, "the worker to be recycled", PATIENCE_S)
+    request_until(lambda: False, "the worker to be recycled")
 
 
 def end_process(site, server, host, event, pid):
