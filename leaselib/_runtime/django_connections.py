@@ -73,10 +73,13 @@ def own_thread_for_async_queries() -> Iterator[None]:
     try:
         yield
     finally:
-        if executor := sync.SyncToAsync.context_to_thread_executor.pop(scope, None):
+        executors = sync.SyncToAsync.context_to_thread_executor
+        executor = executors.get(scope)
+        # A coroutine that outlives the block would otherwise get another thread, and keep its connection.
+        executors[scope] = sync.SyncToAsync.single_thread_executor
+        if executor is not None:
             with suppress(RuntimeError):  # The interpreter is exiting.
-                executor.submit(close_django_connections)
-            executor.shutdown(wait=False)
+                executor.submit(close_django_connections)  # The thread ends when the executor is collected.
 
 
 def cache_clients() -> dict[str, Any]:

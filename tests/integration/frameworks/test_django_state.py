@@ -74,6 +74,40 @@ with scheduler:
     until(lambda: not any(one.connection for one in async_connections), "the async ORM's connections to close")
 assert not errors, errors
 """
+LATE_COROUTINES = """
+import asyncio, queue, threading
+import django
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from leaselib import At, Scheduler
+from tests.support.waiting import until
+
+settings.configure()
+django.setup()
+import django.db
+
+scheduler, loop, used_threads = Scheduler("memory://"), asyncio.new_event_loop(), queue.Queue()
+threading.Thread(target=loop.run_forever, daemon=True).start()
+may_query, successes = asyncio.Event(), []
+scheduler.on("success", successes.append)
+
+async def query_later():
+    await may_query.wait()
+    used_threads.put(await sync_to_async(threading.current_thread)())
+
+@scheduler.handler("work")
+def work():
+    asyncio.run(sync_to_async(int)())
+    asyncio.run_coroutine_threadsafe(query_later(), loop)
+
+for number in range(5):
+    scheduler.put_job(f"job{number}", "work", At(scheduler.store.now()))
+with scheduler:
+    until(lambda: len(successes) == 5)
+loop.call_soon_threadsafe(may_query.set)
+assert len({used_threads.get(timeout=30) for _ in range(5)}) == 1
+until(lambda: sum("Executor" in thread.name for thread in threading.enumerate()) == 1, "the calls' threads to end")
+"""
 SHARED_POOL = """
 import queue, sys
 import django
@@ -109,6 +143,13 @@ def test_handlers_and_listeners_inherit_nothing_from_earlier_calls(tmp_path, max
     for name, text in {"program.py": PROGRAM, "backend/base.py": BACKEND, "cache.py": CACHE}.items():
         project.write(name, text)
     assert json.loads(project.run("program.py", str(max_age))) == [["public", 0, "/shop/", "/shop/media/"]] * 10
+
+
+@pytest.mark.long
+def test_coroutines_that_outlive_their_jobs_share_one_thread_and_so_one_connection(tmp_path):
+    project = Project(tmp_path)
+    project.write("program.py", LATE_COROUTINES)
+    assert project.run("program.py") == ""
 
 
 @pytest.mark.long
