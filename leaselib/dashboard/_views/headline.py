@@ -35,7 +35,7 @@ MINOR_PROBLEMS = {
     Status.DISAGREEMENT: ("differs between instances", "differ between instances", "This is normal during a deploy."),
 }
 """The problems that only the jobs' states show: their words for one job and for several, and the advice."""
-UNREAD_JOBS = "Recurring stored jobs without a row were checked only for lost slots and for their last run."
+UNREAD_JOBS = "This store has too many jobs to check each one for missing work."
 
 
 class Problem(NamedTuple):
@@ -50,30 +50,35 @@ def headline(listing: JobList, home: Home, now: datetime, forms: Forms, *, detai
     jobs = [*home.rows, *home.others]
     to_rerun = [job.name for job in jobs if job.needs_rerun]
     problems = [*_stoppages(listing, jobs, details=details), *_job_problems(listing, home, now)]
-    button = forms.plan_button("rerun_all_missing", "Review the repair plan") if to_rerun else None
+    is_repairing = any(status_of(job, now) is Status.RERUNNING for job in jobs)
+    is_unsure = home.is_partial and not (problems or to_rerun or is_repairing)
+    button = forms.plan_button("rerun_all_missing", "Review the repair plan") if to_rerun or is_unsure else None
     if to_rerun:
         advice = None if button else join("Run ", element("code", "leaselib rerun --missing"), " to repair this.")
         problems.append(Problem(_clause(to_rerun, "needs a rerun", "need a rerun", capped=home.capped), advice))
-    is_repairing = any(status_of(job, now) is Status.RERUNNING for job in jobs)
     if problems:
         level = "error" if any(problem.is_critical for problem in problems) else "warning"
         line = enumeration([problem.clause for problem in problems], MAX_CLAUSES)
+    elif is_repairing:
+        level, line = "running", join("A repair is in progress")
     else:
-        level, line = ("running", join("A repair is in progress")) if is_repairing else ("ok", join("All is well"))
+        level, line = "ok", join("No problem found" if is_unsure else "All is well")
     notes = [
         *(problem.advice for problem in problems),
         element("a", "Follow the repair", href="repair") if is_repairing else None,
         ALL_BUSY if is_fully_busy(listing.fleet) else None,
-        None if problems or is_repairing else _reassurance(listing),
-        UNREAD_JOBS if home.has_unread_recurring_jobs and not problems else None,
+        None if problems or is_repairing else _reassurance(listing, home),
     ]
     return graphics.banner(level, line, [one for one in notes if one], button)
 
 
-def _reassurance(listing: JobList) -> str:
+def _reassurance(listing: JobList, home: Home) -> Html:
     paused = listing.counts["paused"]
     pauses = f" {paused.of('job')} {'is' if paused == JobCount(1) else 'are'} paused." if paused.value else ""
-    return f"No job is overdue, and none needs a rerun.{pauses}"
+    if home.is_partial:
+        command = element("code", "leaselib rerun --missing --dry-run")
+        return join(f"No job is overdue.{pauses} {UNREAD_JOBS} ", command, " checks them all.")
+    return join(f"No job is overdue, and none needs a rerun.{pauses}")
 
 
 def _stoppages(listing: JobList, jobs: list[JobView], *, details: bool) -> Iterator[Problem]:

@@ -203,6 +203,51 @@ def test_stored_jobs_with_problems_do_not_hide_a_job_in_code(records):
     assert re.fullmatch(r"\d+\+ jobs have no instance and sync needs a rerun", headline(first_page(records)))
 
 
+def recover_stored_job(records, name, handler):
+    """Leave a recurring stored job with a failed slot, which no index shows. Reminders are due before its next run."""
+    records.update(name, version=None)  # `Records.run` claims without one.
+    records.run(name, "failed", error="HTTP 503")
+    records.now += timedelta(seconds=1)
+    records.run(name)
+    records.put(name, Every(days=30), handler)
+    records.update(name, due=to_ms(START + 720 * HOUR))
+
+
+@both_sizes
+@pytest.mark.parametrize("neighbours", ["reminders", "recurring jobs", "none, and paused"])
+def test_earlier_failure_of_a_recurring_stored_job_is_found(records, reminders, neighbours):
+    add_reminders(records, reminders)
+    recover_stored_job(records, "weekly", "remind" if neighbours == "reminders" else "digest")
+    if neighbours == "recurring jobs":
+        records.store.put_jobs((f"digest:{number}", "digest", Every(days=1)) for number in range(40))
+    elif neighbours == "none, and paused":
+        records.store.pause("weekly")
+    page = first_page(records)
+    assert headline(page) == "weekly needs a rerun"
+    assert states(page)["weekly"] == ["needs a rerun"]
+
+
+@pytest.mark.parametrize("name", ["weekly", "a:99"], ids=["new", "was a one-off"])
+def test_open_page_finds_a_new_recurring_job(records, monkeypatch, name):
+    add_reminders(records, 100)
+    app = dashboard(records.store)
+    assert headline(fetch(app)) == "All is well"
+    recover_stored_job(records, name, "remind")
+    later_ms = clock.SYSTEM.boot_ms() + 10_000
+    monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda: later_ms)
+    assert headline(fetch(app)) == f"{name} needs a rerun"
+
+
+def test_page_that_has_not_checked_every_job_does_not_say_that_all_is_well(records):
+    add_reminders(records, 1000)
+    recover_stored_job(records, "weekly", "remind")
+    page = first_page(records)
+    assert headline(page) == "No problem found"
+    assert "none needs a rerun" not in page.text
+    assert "Review the repair plan" in page.text
+    assert "leaselib rerun --missing" in first_page(records, authorize=None).text
+
+
 def test_sampled_store_shows_the_start_of_an_incident_at_once(records):
     add_reminders(records, 100)
     app = dashboard(records.store)
@@ -218,7 +263,7 @@ def test_filter_without_a_match_is_left_out_unless_it_is_selected(records):
     assert "Overview All 1 Failed 1 Running 0 Hung 0 No hung jobs." in fetch(app, "/?filter=hung").text
 
 
-@pytest.mark.parametrize(("in_code", "waiting", "failed"), [(7, 5, 5), (7, 100, 60), (40, 0, 0)])
+@pytest.mark.parametrize(("in_code", "waiting", "failed"), [(7, 5, 5), (7, 100, 60), (10, 300, 0), (40, 0, 0)])
 def test_open_page_reads_no_more_than_a_page_of_the_list(records, monkeypatch, in_code, waiting, failed):
     for number in range(in_code):
         records.register(f"cache {number}")
