@@ -42,7 +42,7 @@ class AlertDelivery(Consumer[Callable[[], None]]):
         self._call_soon(partial(self._alerts.receive, incident))
 
     def resume(self) -> None:
-        """Send the alerts that earlier instances have left unsent, if there is an alert function."""
+        """Send the alerts that other instances have left unsent, if there is an alert function."""
         if self._listeners.alert_functions:
             self._call_soon(self._alerts.resume)
 

@@ -164,5 +164,10 @@ class Ledger:
             self.is_shared = False
 
 
+def has_unsent_alerts(store: Store) -> bool:
+    """Return whether an alert is waiting in the store. Its instance may have stopped, so each overdue scan asks."""
+    return bool(store.send_request(ListEntries(EntryKind.UNSENT_ALERTS), TIMEOUT_S))
+
+
 def _decode_unsent(entry: Entry) -> tuple[str, Alert]:
     return entry.name, Alert.decode(entry.text)

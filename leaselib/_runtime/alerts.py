@@ -93,7 +93,7 @@ class Alerts:
         self._is_closing = False
 
     def resume(self) -> None:
-        """Look in the store for the alerts that earlier instances have left unsent."""
+        """Look in the store for the alerts that other instances have left unsent."""
         if self._listeners.alert_functions and self._store.keeps_metadata:
             self._resume_ms = self._boot_ms()
 
@@ -290,4 +290,6 @@ def _remains(kind: str, job: JobView, hung: set[str]) -> bool:
         return job.blocked_since is not None
     if kind == "skip":
         return job.needs_rerun
+    if kind == "hang":
+        return job.name in hung
     return job.needs_rerun or job.failed or job.name in hung

@@ -41,6 +41,7 @@ from leaselib._model.enums import EventReason
 from leaselib._model.records import Record
 from leaselib._monitoring.overdue import GIVE_UP_MS, find_blocked, find_overdue
 from leaselib._process import registry
+from leaselib._runtime.alert_ledger import has_unsent_alerts
 from leaselib._runtime.alerts import ALERT_EVENTS, build_incident
 from leaselib._runtime.event_delivery import EventDelivery, build_event
 from leaselib._runtime.executor import BLOCKED_MESSAGE
@@ -309,6 +310,8 @@ class Engine:
                 for job, slot_ms, explanation, handler in find(self._store, should_continue):
                     with self.lock:
                         self.emit(event, job=job, slot_ms=slot_ms, error=explanation, handler=handler)
+            if self._listeners.alert_functions and should_continue() and has_unsent_alerts(self._store):
+                self.resume_alerts()
         except StoreError as error:
             _log_skipped_scan(error)
         except Exception:  # noqa: BLE001

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import AnyRequest, FindJobs, PutEntry, RawResponse, Request, UpdateJobMetadata
+from leaselib._runtime.alert_ledger import has_unsent_alerts
 from leaselib._runtime.alert_texts import Incident
 from leaselib._runtime.alerts import ALERT_EVENTS
 from leaselib._runtime.interface import Application
@@ -213,7 +214,7 @@ class SimulatedCluster:
                 instance.schedule_turns()
 
     def _scan_for_alerts(self) -> None:
-        """Let an instance look for overdue and blocked jobs, unless there can be none."""
+        """Let an instance look for unsent alerts, and for overdue and blocked jobs unless there can be none."""
         self.clock.at(self.clock.now_ms + SCAN_INTERVAL_MS, None, self._scan_for_alerts)
         instances = self.running_instances()
         scanner = next((instance for instance in instances if not instance.frozen_until_ms), None)
@@ -222,6 +223,8 @@ class SimulatedCluster:
                 first = self.store.send_request(FindJobs("overdue", limit=1)).jobs
                 if (first and first[0].time_ms <= self.clock.now_ms) or any(one.attempts() for one in instances):
                     scanner.scan_for_alerts()
+                if has_unsent_alerts(self.store):
+                    scanner.resume_alerts()
 
     def _deliver_events(self) -> bool:
         """Call the listeners of queued events, and return whether there were any events."""

@@ -114,6 +114,48 @@ def test_alert_outlasts_a_mail_outage_unless_its_problem_ends(site, how, is_repa
     assert soon == site.subjects == ([] if is_repaired else ["invoice failed (ConnectionError)"])
 
 
+@pytest.mark.parametrize("how", ["stop", "kill"])
+@pytest.mark.parametrize("is_held_back", [False, True])
+def test_unsent_alert_outlasts_a_rolling_deploy(site, how, is_held_back):
+    @site.scheduler.every(days=1, max_attempts=1)
+    def report(ctx):
+        if ctx.reason == "manual":
+            raise ConnectionError
+
+    with site.simulate(instances=1) as simulation:
+        old = site.scheduler.runner
+        if is_held_back:
+            site.scheduler.run_now("report")
+        simulation.start()  # The new instance finds nothing to send.
+        simulation.advance(seconds=5)
+        site.mail_is_down = not is_held_back
+        site.scheduler.run_now("report")
+        simulation.advance(seconds=5)
+        assert {event.runner for event in simulation.events if event.name == "failed"} == {old}
+        site.scheduler.stop() if how == "stop" else simulation.kill(old)
+        site.mail_is_down = False
+        simulation.advance(hours=2)
+    assert site.subjects == ["report failed (ConnectionError)"] * (1 + is_held_back)
+
+
+@pytest.mark.parametrize("still_hangs", [False, True])
+def test_delayed_alert_about_a_hang_is_sent_only_while_the_call_hangs(site, still_hangs):
+    @site.scheduler.every(days=1, max_runtime=10, max_attempts=1)
+    def newsletter():
+        simulation.advance(minutes=2)
+        site.mail_is_down = not still_hangs
+        simulation.advance(minutes=10)
+        raise TimeoutError
+
+    site.mail_is_down = True
+    with site.simulate(instances=2) as simulation:
+        simulation.advance(hours=21, minutes=15)
+        site.mail_is_down = False
+        simulation.advance(hours=2)
+    assert site.subjects
+    assert site.subjects.count("newsletter hangs") == still_hangs
+
+
 @pytest.mark.parametrize("action", ["dismiss", "delete_job"])
 def test_held_back_alert_is_dropped_with_its_work(site, action):
     with site.simulate() as simulation:
@@ -236,7 +278,7 @@ def test_malformed_entries_keep_no_alert_from_being_sent(site):
     assert site.subjects == ["invoice failed (ConnectionError)"]
 
 
-def test_jobs_without_problems_cost_one_look_at_the_start(site, monkeypatch):
+def test_jobs_without_problems_need_the_alert_thread_only_at_the_start(site, monkeypatch):
     site.api_error = None
     site.scheduler.add(site.call_api, Every(minutes=5), name="orders")
     steps, step = [], alerts.Alerts.step
@@ -301,3 +343,25 @@ def test_function_that_is_added_after_the_start_gets_the_alerts_of_an_earlier_in
         until(lambda: len(tries) == 2, "the second try")
     assert tries == ["invoice failed (ZeroDivisionError)"] * 2
     assert store.list_entries(EntryKind.UNSENT_ALERTS) == []
+
+
+def test_running_instance_sends_the_alert_of_one_that_has_stopped(store):
+    tries = []
+
+    def mail(subject, text):
+        tries.append(subject)
+        if len(tries) == 1:
+            raise ConnectionRefusedError
+
+    with Scheduler(store) as new:
+        new.on_problem(mail)
+        engine = new._launcher.runtime
+        until(lambda: engine.events.alerts._thread is None, "the new instance's look at the start")
+        with Scheduler(store) as old:
+            old.on_problem(mail)
+            old.handler("invoice")(lambda: 1 / 0)
+            old.put_job("invoice:anna", "invoice", At(store.now()))
+            until(lambda: tries, "the first try")
+        engine.start_overdue_scan()
+        until(lambda: len(tries) == 2, "the second try")
+    assert tries == ["invoice failed (ZeroDivisionError)"] * 2
