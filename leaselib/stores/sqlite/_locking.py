@@ -22,7 +22,7 @@ from typing import TypeVar
 import tenacity
 
 from leaselib._util import clock, randomness
-from leaselib.stores.sqlite._errors import WriteGateTimeoutError, is_locked
+from leaselib.stores.sqlite._errors import WriteGateTimeoutError, is_locked, needs_reopening
 
 if sys.platform != "win32":
     import fcntl
@@ -109,7 +109,7 @@ def retry_while_locked(operation: Callable[[], T], *, waiting_since_s: float, de
         return max(0.0, min(delay_s, deadline_s - now_s()))
 
     retrying = tenacity.Retrying(
-        retry=tenacity.retry_if_exception(is_locked),
+        retry=tenacity.retry_if_exception(lambda error: is_locked(error) or needs_reopening(error)),
         stop=lambda _: now_s() >= deadline_s,
         wait=next_delay_s,
         sleep=clock.sleep,
