@@ -1,18 +1,23 @@
-"""Keep the database file up to date if an application shares it.
+"""Keep the database file up to date, and its -wal file empty, if an application shares it.
 
 SQLite moves commits from the -wal file into the database when the last connection closes, or after 1,000 pages. Our
 connections stay open, so a copy of the application's file, or a container's mount of it, would lack days of commits.
+After a kill, the -wal file would also remain, and SQLite would apply it to a backup that is copied into place.
 
 Most versions of SQLite before 3.51.3 have the "WAL-reset bug": if a writer restarts the log while a checkpoint begins,
-a later checkpoint skips commits and corrupts the database. Only a writer can restart the log, so one connection holds
-the write lock while another checkpoints. `wal_checkpoint(FULL)` is no substitute: if it cannot get that lock, it
-continues without it.
+that checkpoint records frames as copied that are not, which corrupts the database. `wal_checkpoint(TRUNCATE)` alone
+does not prevent this, because it continues without the write lock if it cannot get it. We therefore take two steps:
+
+1. Copy the commits while a second connection holds the write lock, so that no writer can restart the log.
+2. Empty the log while a reader of the complete database file keeps every checkpoint from copying or recording anything.
 """
 
 from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
 
 from leaselib.stores.sqlite import _schema
 from leaselib.stores.sqlite._errors import is_locked
@@ -28,26 +33,27 @@ class Checkpointer:
         due_s: From when to call `run` again, after a write (True) and after a read (False).
     """
 
-    def __init__(self, db: sqlite3.Connection, connect_again: Callable[[], sqlite3.Connection | None]) -> None:
+    def __init__(
+        self, db: sqlite3.Connection, wal_path: Path, connect_again: Callable[[], sqlite3.Connection | None]
+    ) -> None:
         self.due_s = {True: 0.0, False: 0.0}
         self._db = db
+        self._wal_path = wal_path
         self._connect_again = connect_again
-        self._lock_holder: sqlite3.Connection | None = None
-        self._seen_version: tuple[int, int] | None = None
-        self._copied_version: tuple[int, int] | None = None
+        self._second_db: sqlite3.Connection | None = None
+        self._seen_version: object = None
 
     def run(self, *, after_write: bool) -> None:
-        """Copy new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
+        """Move new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
 
         After a read, wait until the application has paused. Its deferred transactions fail if they meet a write lock.
         """
         try:
-            version = (self._db.execute("PRAGMA data_version").fetchall()[0][0], self._db.total_changes)
-            is_wanted = version != self._copied_version and (after_write or version == self._seen_version)
-            self._seen_version = version
-            if is_wanted and _schema.has_foreign_tables(self._db) and self._checkpoint():
-                self._copied_version = version
-        except sqlite3.Error as error:
+            version = self._db.execute("PRAGMA data_version").fetchall()
+            has_paused, self._seen_version = version == self._seen_version, version
+            if (after_write or has_paused) and self._wal_path.stat().st_size and _schema.has_foreign_tables(self._db):
+                self._checkpoint()
+        except (sqlite3.Error, OSError) as error:
             if is_locked(error):
                 return  # Try again after the next transaction.
             self.close()  # If the cause remains, such as a full disk, the store's own writes report it.
@@ -55,18 +61,24 @@ class Checkpointer:
 
     def close(self) -> None:
         """Close the second connection, if there is one."""
-        if self._lock_holder is not None:
-            self._lock_holder.close()
-            self._lock_holder = None
+        if self._second_db is not None:
+            self._second_db.close()
+            self._second_db = None
 
-    def _checkpoint(self) -> bool:
-        """Return whether the database now has every commit. A reader of older data holds the newer ones back."""
-        self._lock_holder = self._lock_holder or self._connect_again()
-        if self._lock_holder is None:
-            return False
-        self._lock_holder.execute("BEGIN IMMEDIATE")
-        try:
-            [(is_busy, frames, copied_frames)] = self._db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-        finally:
-            self._lock_holder.execute("ROLLBACK")
-        return not is_busy and bool(frames == copied_frames)
+    def _checkpoint(self) -> None:
+        db = self._db
+        second_db = self._second_db = self._second_db or self._connect_again()
+        if second_db is None:
+            return
+        with ExitStack() as reading:
+            second_db.execute("BEGIN IMMEDIATE")
+            try:
+                [(is_busy, frames, copied_frames)] = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+                if is_busy or copied_frames < frames:  # A reader of older data holds the newer commits back.
+                    return
+                db.execute("BEGIN")
+                reading.callback(db.execute, "ROLLBACK")
+                db.execute("PRAGMA schema_version").fetchall()
+            finally:
+                second_db.execute("ROLLBACK")
+            second_db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()

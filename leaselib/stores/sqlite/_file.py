@@ -100,7 +100,7 @@ def open_file(config: SQLiteConfig) -> DatabaseFile:
     except BaseException:
         db.close()
         raise
-    checkpointer = Checkpointer(db, partial(_connect_again, path, file_id))
+    checkpointer = Checkpointer(db, Path(f"{path}-wal"), partial(_connect_again, path, file_id))
     return DatabaseFile(db, wal_fd, file_id, side_files, _pins.pin(path), checkpointer)
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from leaselib import SQLiteStore
 from leaselib._process import fork_guard
-from leaselib.stores.sqlite import _checkpointer
+from leaselib.stores.sqlite import _checkpointer, _handle
 from tests.support.sqlite_files import check_integrity, claim, forked, pooled_file, slot
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has locks that belong to a descriptor.")
@@ -154,6 +154,52 @@ def test_commits_that_a_reader_held_back_are_copied_later(store, shop, path, che
         poll_twice(store)
     store.jobs()
     assert orders_in_copy(path) == 1
+
+
+def test_emptying_the_log_copies_nothing_if_a_writer_gets_in_first(store, shop, path, checkpoints):
+    """That checkpoint may run without the write lock, so it must be unable to record frames as copied."""
+    poll_twice(store)
+    results = []
+
+    def write_first(statement):
+        if "TRUNCATE" in statement:
+            order(shop)
+            results.append(shop.execute(CHECKPOINT).fetchone())
+
+    pooled_file(store).checkpointer._second_db.set_trace_callback(write_first)
+    order(shop)
+    poll_twice(store)
+    [(_, frames, copied_frames)] = results
+    assert copied_frames == 0 < frames
+    assert shop.execute("SELECT count(*) FROM orders").fetchall() == [(2,)]
+
+
+@pytest.mark.parametrize("operation", [poll_twice, lambda store: claim(store, "job", slot(0), "token")])
+def test_backup_can_be_copied_into_place_after_a_kill(store, shop, path, tmp_path, checkpoints, operation):
+    restored = tmp_path / "restored.db"
+    order(shop, 5)
+    shop.execute("VACUUM INTO ?", [str(restored)])
+    order(shop, 500)
+    operation(store)
+    shutil.copy(f"{path}-wal", f"{restored}-wal")  # A killed process leaves this file as it is.
+    check_integrity(restored)
+    assert orders_in_copy(restored) == 5
+
+
+def test_repeated_schema_changes_are_not_taken_for_damage(store, shop, monkeypatch):
+    """`VACUUM` in a loop can change the schema again between our reopening and our next statement."""
+    shop.execute("CREATE TABLE documents (data TEXT CHECK (json_valid(data)))")
+    vacuums = iter(range(3))
+    open_file = _handle.open_file
+
+    def open_and_vacuum(config):
+        file = open_file(config)
+        if next(vacuums, None) is not None:
+            shop.execute("VACUUM")
+        return file
+
+    monkeypatch.setattr(_handle, "open_file", open_and_vacuum)
+    assert claim(store, "job", slot(0), "token") == "won"
 
 
 def test_idle_file_is_not_locked_again(store, checkpoints):
