@@ -8,7 +8,8 @@ import sys
 from contextlib import redirect_stdout
 from datetime import datetime
 
-from leaselib._monitoring.display import describe_left_out, format_slot_count, pluralize
+from leaselib._model.metadata import MAX_SKIP_COUNT
+from leaselib._monitoring.display import describe_left_out, pluralize
 from leaselib._monitoring.repair_report import (
     NOTHING_MISSING,
     PlanRow,
@@ -102,10 +103,11 @@ def _table_row(row: PlanRow, now: datetime) -> Row:
 def _follow(repair: PlannedRepair, plan: RepairPlan, args: argparse.Namespace) -> None:
     result = repair.result
     calls = sum(job.calls for job in plan.jobs)
+    is_capped = any(lost.slot_count >= MAX_SKIP_COUNT for job in plan.jobs for lost in job.state.facts.lost)
 
     def on_round() -> None:
-        left = format_slot_count(max(0, calls - result.tried), "call")
-        progress.show(" ".join([f"{describe_totals(result)}, {left} left.", *describe_waits(result.waiting)]))
+        left = "" if is_capped else f", {pluralize(max(0, calls - result.tried), 'call')} left"
+        progress.show(" ".join([f"{describe_totals(result)}{left}.", *describe_waits(result.waiting)]))
 
     try:
         with Progress() as progress:
