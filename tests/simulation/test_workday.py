@@ -86,7 +86,7 @@ def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
         pytest.param(3_001, r"S45: the failed slots .* of digest:once.* vanished", id="retention deletes a failure"),
         pytest.param(3_001, r"S45: the lost slots .* vanished in a purge", id="purge in a downtime hides lost slots"),
         pytest.param(3_004, r"S45: the cancelled slots .* vanished", id="cancelled run is not listed"),
-        pytest.param(3_005, r"S46: .* its last try was cancelled", id="repair restarts a cancelled rerun"),
+        pytest.param(3_014, r"S46: .* its last try was cancelled", id="repair restarts a cancelled rerun"),
         pytest.param(3_002, r"S46: .* still hung", id="repair repeats a hung call"),
     ],
 )
