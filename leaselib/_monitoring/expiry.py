@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from leaselib._model import lost_slots, rules, run_requests
 from leaselib._model.records import JobState
-from leaselib._model.registry import removal
+from leaselib._model.registry import handler_name_of, removal
 from leaselib._model.repairs import Review
 from leaselib._model.requests import DeleteExpiredJob, FindJobs
 from leaselib._model.slots import schedule_of
@@ -43,8 +43,7 @@ def _delete_batch(scan: Scan, names: Sequence[str]) -> None:
     waiting = {state.job for state in states if run_requests.queued(state, scan.now_ms)}
     spared_until_ms: dict[str, int] = {}
     missing_work: dict[str, str] = {}
-    # A job without a definition was deleted on purpose, and its missing work with it.
-    listed = (state for state in states if state.facts.is_defined and _MISSING.matches(state))
+    listed = (state for state in states if _MISSING.matches(state) and not _is_deleted_stored_job(state))
     for batch in batched(listed, _JOBS_PER_REVIEW):
         for review in read_reviews(scan.store, batch, SEARCHED_RUNS, DEFAULT_TIMEOUT_S):
             if not (slots := _describe_missing_work(scan, review)):
@@ -57,6 +56,11 @@ def _delete_batch(scan: Scan, names: Sequence[str]) -> None:
     for name in _delete(scan, [name for name in names if name not in waiting and name not in spared_until_ms]):
         if name in missing_work:
             _log.warning("Job %r has expired, and was deleted with its missing work: %s.", name, missing_work[name])
+
+
+def _is_deleted_stored_job(state: JobState) -> bool:
+    """Return whether `delete_job` has removed a job, which dismisses its missing work."""
+    return not state.facts.is_defined and state.newest is not None and handler_name_of(state.newest) is not None
 
 
 def _describe_missing_work(scan: Scan, review: Review) -> str:
@@ -89,5 +93,5 @@ def _delete(scan: Scan, names: list[str]) -> list[str]:
     # That includes a hidden job, until its definition has been removed. The next scan then deletes the rest.
     refused = scan.read(name for name in names if responses[name] is not True)
     hidden = [job for job in refused if job.dropped and job.state.facts.is_dropped]
-    removed = scan.update([(job, removal(job.state.metadata, scan.now_ms)) for job in hidden])
-    return [name for name in names if responses[name] is True or name in removed]
+    scan.update([(job, removal(job.state.metadata, scan.now_ms)) for job in hidden])
+    return [name for name in names if responses[name] is True]

@@ -427,6 +427,18 @@ def test_job_that_has_been_hidden_for_30_days_is_deleted_with_a_warning_about_it
     assert site.world.metadata() == {}
 
 
+def test_job_that_its_program_has_removed_is_deleted_with_a_warning_about_its_failed_slots(site, caplog):
+    site.script = [FAILURE]
+    site.start()
+    site.until(2.5)
+    site.instance.remove()
+    site.world.advance(5_000)
+    site.clean_up(DAY_MS)
+    (warning,) = caplog.messages
+    assert warning.endswith(f"deleted with its missing work: {format_iso(site.slot(1))} (failed).")
+    assert site.store.runs("job") == []
+
+
 @pytest.mark.parametrize("outcome", ["succeeded", "failed", "repaired"])
 def test_one_off_is_the_same_without_the_fraction_of_its_second(site, outcome):
     put_one_off(site, Work() if outcome == "succeeded" else FAILURE, time_ms=654)
