@@ -7,6 +7,7 @@ import math
 import sys
 from contextlib import redirect_stdout
 from datetime import datetime
+from typing import get_args
 
 from leaselib._model.metadata import MAX_SKIP_COUNT
 from leaselib._monitoring.display import describe_left_out, pluralize
@@ -20,6 +21,7 @@ from leaselib._monitoring.repair_report import (
     plan_rows,
 )
 from leaselib._operations.repair.engine import PlannedRepair, RepairResult
+from leaselib._operations.repair.job_plan import Hold
 from leaselib._operations.repair.older_flags import plan_older_flag
 from leaselib._operations.repair.plan import RepairPlan, plan_repair
 from leaselib._operations.selection import Selection
@@ -79,7 +81,8 @@ def follow_lost_slots(store: Store, selection: Selection, args: argparse.Namespa
             print_text(text)
         _print_overlaps(result.overlapped)
     code = report_errors(result.errors)
-    return ExitCode.FAILURE if result.failed or result.skipped else code
+    is_incomplete = result.failed or result.skipped.keys() - set(get_args(Hold))  # Held work is left out on purpose.
+    return ExitCode.FAILURE if is_incomplete else code
 
 
 def _print_plan(store: Store, selection: Selection, rows: list[PlanRow], timeout: float) -> None:

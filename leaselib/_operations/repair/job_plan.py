@@ -180,7 +180,8 @@ def find_holds(plan: JobPlan, review: Review, fleet: Fleet) -> Holds:
 
 def last_tried_ms(review: Review) -> int:
     """Return the slot whose rerun failed last."""
-    return next((run.original_ms for run in reversed(review.failures) if run.rerun_of_ms is not None), MIN_TIME_MS)
+    reruns = (run for run in reversed(review.failures) if run.rerun_of_ms is not None and not run.was_cancelled)
+    return next((run.original_ms for run in reruns), MIN_TIME_MS)
 
 
 def lacks_older_failures(review: Review) -> bool:

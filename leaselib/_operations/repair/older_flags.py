@@ -49,6 +49,8 @@ def _last_failure(review: Review, now_ms: int) -> JobPlan:
     slots_ms = review.failed_slots_ms(now_ms)
     if not slots_ms or not review.state.facts.has_failed:
         return _plan(review, [], _why_none(review))
+    cancelled_ms = review.cancelled_ms()
+    slots_ms = [slot_ms for slot_ms in slots_ms if slot_ms not in cancelled_ms] or slots_ms[-1:]
     return _plan(review, slots_ms[-1:], "earlier" if len(slots_ms) > 1 else None)
 
 

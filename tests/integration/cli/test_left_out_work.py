@@ -64,7 +64,7 @@ def assert_left_out(shop, cause):
     assert cause in shop.repair("--dry-run")
     assert not asks_for_rerun(shop)
     for flags in FLAGS:
-        shop.command("rerun", *flags, code=int("--follow" in flags and bool(shop.view.lost)))
+        shop.command("rerun", *flags)
     assert (len(shop.calls), shop.view.queued_reruns, bool(shop.missing)) == (calls, 0, True)
 
 
@@ -108,6 +108,24 @@ def test_cancellation_of_one_slot_holds_no_other(open_shop):
     shop.simulation.advance(minutes=14)
     assert "job 1 2 failed" in shop.repair()
     assert (shop.calls[2:], shop.view.failed_slots) == (shop.calls[:1], (shop.calls[1],))
+
+
+def test_failed_flag_reruns_the_last_failure_before_a_cancelled_slot(open_shop):
+    shop = open_shop(0)
+    shop.fails = lambda slot: len(shop.calls) == 1 or (len(shop.calls) == 2 and cancel(shop))
+    shop.simulation.advance(minutes=14)
+    assert "earlier" not in shop.command("rerun", "--failed")
+    shop.simulation.advance(seconds=10)
+    assert shop.calls[2:] == shop.calls[:1]
+
+
+def test_cancelled_rerun_does_not_change_the_order_of_a_repair(open_shop):
+    shop = open_shop(3)
+    (lost,) = shop.view.lost
+    shop.fails = lambda slot: len(shop.calls) == 1 and cancel(shop)
+    shop.command("rerun", "job", (lost.first + timedelta(minutes=10)).isoformat(), code=1)
+    shop.repair()
+    assert shop.calls[1:] == [lost.first, lost.last]
 
 
 def test_work_is_left_out_for_as_long_as_its_call_hangs(open_job):
