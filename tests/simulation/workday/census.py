@@ -14,11 +14,11 @@ SLOTS = re.compile(f"{TIME}(?: to {TIME})?")
 DROPPING = re.compile("dropped|dismissed|deleted", re.IGNORECASE)
 
 
-def take_census(world):
-    """Log a `census` entry for each job outside the batches, and return the entries by job."""
+def take_census(world, *, with_batches=False):
+    """Log a `census` entry for each job, and return the entries by job. The batches are large, and rarely needed."""
     import leaselib
 
-    jobs = [job for job in world.records if job not in world.batch_jobs]
+    jobs = [job for job in world.records if with_batches or job not in world.batch_jobs]
     world.shared.set_server_clock()
     with KERNEL.without_delays():
         views = leaselib.overview(world.shared.store, jobs, timeout=REAL_TIMEOUT_S)

@@ -44,7 +44,7 @@ def repair_everything(world, clients):
     _rerun_cancelled_work(world, clients)
     world.log("repaired")
     _ask_again(world, clients, repeated)
-    take_census(world)
+    take_census(world, with_batches=True)
 
 
 def _usage_of_rerun():
@@ -83,7 +83,7 @@ def _queue_lost_slots(world, clients):
 
 def _rerun_cancelled_work(world, clients):
     """Name each listed slot whose last try was cancelled, because no bulk command reruns it."""
-    for job, census in take_census(world).items():
+    for job, census in take_census(world, with_batches=True).items():
         for slot_ms in world.cancelled_work_ms(job):
             if slot_ms in census["failed_ms"] or any(first <= slot_ms <= last for first, last in census["lost"]):
                 clients.rerun_by_name(job, slot_ms)
