@@ -249,6 +249,11 @@ def has_gevent_threads() -> bool:
     return monkey is not None and bool(monkey.is_module_patched("threading"))
 
 
+def has_uwsgi_gevent_loop() -> bool:
+    """Return whether uWSGI serves with gevent. It then runs no exit hooks, and may patch threading after our start."""
+    return "gevent" in getattr(loaded_module("uwsgi"), "opt", ())
+
+
 def gevent_spawner() -> Callable[[Callable[[], None]], object] | None:
     """Return `gevent.spawn` under gunicorn's gevent worker, which patches threading after it forks."""
     worker_module = loaded_module("gunicorn.workers.ggevent")

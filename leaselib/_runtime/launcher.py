@@ -95,6 +95,11 @@ class ProcessLauncher:
     def start(self) -> None:
         if _is_disabled():
             return
+        if detection.has_uwsgi_gevent_loop():
+            _log.error(
+                "Under uWSGI's --gevent, jobs may never run, and each stop or reload cuts them off. Set "
+                "LEASELIB_DISABLED=1 for uWSGI, and run the jobs in a dedicated worker, such as `leaselib worker`."
+            )
         delay_s = detection.start_delay_s()
         if delay_s == math.inf and not self.start_pending:
             _log.info("No jobs run in process %d itself. The workers that it forks run them.", os.getpid())

@@ -118,3 +118,9 @@ def test_dirty_workers_of_gunicorn_run_no_jobs(tmp_path):
     with site.hosted_by(f"{GUNICORN} --preload web:app"):
         site.request_until(lambda: len(site.facts("exit")) > 15, "jobs")
     assert site.pids("job") == site.pids("request")
+
+
+def test_gevent_loop_of_uwsgi_is_reported(tmp_path):
+    site = site_with(tmp_path)
+    with site.hosted_by(f"{UWSGI} --gevent 20 --gevent-monkey-patch"):
+        until(lambda: "jobs may never run" in site.log(), "the error", 50)
