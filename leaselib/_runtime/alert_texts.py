@@ -176,8 +176,8 @@ def _advise_on_hang(incident: Incident) -> str:
     return (
         "Another call will start: once this run's lease has expired, another instance or a restarted one calls the "
         f"function again, even if this call is still running. To prevent that, use "
-        f"{suggest_command('cancel', str(event.job))} now. To prevent it in future, set max_attempts=1, or do the "
-        "work in ctx.call(), which is killed after max_runtime."
+        f"{suggest_command('cancel', str(event.job))} before then. Later, that would cancel the job's next run. To "
+        "prevent it in future, set max_attempts=1, or do the work in ctx.call(), which is killed after max_runtime."
     )
 
 

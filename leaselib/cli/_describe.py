@@ -74,6 +74,8 @@ def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
         lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
     if job.hung_on:
         lines[Condition.HUNG] = f"too many calls are hung on {abbreviate_names(job.hung_on)}"
+    elif job.hung_calls_on:
+        lines[Condition.HUNG] = f"a call is hung; to end it, restart {abbreviate_names(job.hung_calls_on)}"
     if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):
         lines[Condition.UNRUNNABLE] = f"an instance cannot run it: {job.unrunnable}"
     return lines
