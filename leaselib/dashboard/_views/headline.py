@@ -30,7 +30,7 @@ MAX_CLAUSES = 5
 MINOR_PROBLEMS = {
     Status.UNREADABLE: ("cannot be read", "cannot be read", None),
     Status.TIMED_OUT: ("has timed out", "have timed out", "To prevent another call, cancel the run on its job's page."),
-    Status.FAILED: ("has failed", "have failed", "A repair leaves out cancelled runs and extra runs."),
+    Status.FAILED: ("has failed", "have failed", "A repair would make no call. Open the job for details."),
     Status.NO_INSTANCE: ("has no instance", "have no instance", "Start a process that has the job or its handler."),
     Status.DISAGREEMENT: ("differs between instances", "differ between instances", "This is normal during a deploy."),
 }
