@@ -121,6 +121,17 @@ def is_one_off(state: JobState) -> bool:
     return isinstance(schedule_of(state), At)
 
 
+def describe_dropped_failures(state: JobState, new_schedule: Schedule) -> str | None:
+    """Return a warning if a recurring job becomes a one-off, whose failures count only as its earlier tries."""
+    if not isinstance(new_schedule, At) or not state.facts.failure_slots or is_one_off(state):
+        return None
+    return (
+        "It is now a one-off, so its failed runs were dropped from its missing work: "
+        f"{lost_slots.describe([], state.facts.failure_slots)}. If you need their work, rerun each by its time after "
+        "the one-off has run."
+    )
+
+
 def is_repaired_by_one_run(state: JobState) -> bool:
     """Return whether the record shows that one success does all of a job's missing work."""
     return is_one_off(state) or has_covers_missed(state)

@@ -6,7 +6,7 @@ from leaselib._model import lost_slots, registry, run_requests
 from leaselib._model.metadata import DECODE_ERRORS, LAST_REQUEST_KEY, REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
-from leaselib._model.repairs import is_one_off
+from leaselib._model.repairs import describe_dropped_failures
 from leaselib._model.slots import has_slot, read_schedule, schedule_of
 from leaselib._operations.updates import Change
 from leaselib._util import randomness
@@ -126,12 +126,8 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
         )
         return [message]
     messages = schedule_warnings(schedule)
-    if old is not None and isinstance(schedule, At) and state.facts.failure_slots and not is_one_off(state):
-        messages.append(
-            "It is now a one-off, so its failed runs were dropped from its missing work: "
-            f"{lost_slots.describe([], state.facts.failure_slots)}. If you need their work, rerun each by its time "
-            "after the one-off has run."
-        )
+    if old is not None and (warning := describe_dropped_failures(state, schedule)):
+        messages.append(warning)
     if isinstance(schedule, At) and state.newest is not None and schedule.slot_ms == state.newest.slot_ms:
         messages.append(
             f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "

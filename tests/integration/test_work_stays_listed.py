@@ -469,3 +469,15 @@ def test_one_off_in_code_runs_once_however_often_and_late_its_program_starts(sit
         site.world.advance(5_000)
         site.clean_up(DAY_MS)
         assert (site.calls, site.failed, site.lost, site.view.needs_rerun, caplog.messages) == ([1], [], [], False, [])
+
+
+def test_deploy_that_makes_a_job_a_one_off_names_its_failed_slots(site):
+    site.script = [FAILURE]
+    site.start()
+    site.until(2.5)
+    site.instance.kill()
+    instance = site.world.polling_instance(name="new")
+    instance.decide(lambda _: instance.coordinator.add_job(CodeJob("job", At(site.slot(100)), job_options({}))))
+    site.until(5)
+    [warning] = [text for text in instance.warnings if "now a one-off" in text]
+    assert format_iso(site.slot(1)) in warning
