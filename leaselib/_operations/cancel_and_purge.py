@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from datetime import datetime
 
 from leaselib._model import lost_slots, registry
@@ -78,8 +77,11 @@ class CancelAndPurge(Action):
     def purge(self, job: str, force: bool) -> int:
         request = Purge(check_name("job", job), check_bool("force", force))
         dropped_ms: set[int] = set()
-        with suppress(StoreError):  # A purge is also the remedy for a record that cannot be read.
+        try:
             dropped_ms = self._slots_dropped_by_purge_ms(self._read(job), force)
+        except StoreError as error:
+            if error.transient:  # Otherwise the record cannot be read, and a purge is the remedy for that.
+                raise
         deleted = self._send(request)
         if dropped_ms:
             _log.warning(

@@ -10,6 +10,7 @@ import pytest
 import tenacity
 
 from leaselib import Every, Scheduler, StoreError
+from leaselib._model.requests import Purge
 from tests.support.postgres_servers import pgbouncer, postgres_server
 from tests.support.sql_stores import (
     MS,
@@ -216,7 +217,11 @@ def test_request_can_be_resent_after_its_response_is_lost(proxy, proxied_store):
     second = send_twice(store.claim, "job", slot, "t2", "r", takeover_of=1)
     assert (second.outcome, second.run.attempt, second.run.handovers) == ("won", 2, 1)
     assert send_twice(store.finish, "job", slot, "t2", "failed", "error")
-    assert send_twice(store.purge, "job") == 0, "the first purge should have deleted the run"
+    proxy.drop_answer()
+    with raises_transient():
+        store.purge("job")
+    assert store.runs("job"), "a purge that cannot name what it drops should delete nothing"
+    assert send_twice(store.send_request, Purge("job", False), 10) == 0, "the first purge should have deleted the run"
 
 
 @pytest.mark.timing
