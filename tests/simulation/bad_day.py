@@ -183,10 +183,16 @@ class Day:
             problems = self._count_work() | {
                 "advice without end": not has_ended,
                 "extra run repeated": self._extra_reports() > extra_reports,
-                "still failed": {job.name for job in overview(simulation.store) if job.failed or job.lost}
+                "still failed": {
+                    job.name for job in overview(simulation.store) if job.failed or self._has_lost_work(job)
+                }
                 - self._cancelled_reminders(),
             }
         return {problem: details for problem, details in problems.items() if details}
+
+    def _has_lost_work(self, job):
+        """Ignore a slot whose run was cancelled. It stays listed until an operator names it."""
+        return any(lost.first != lost.last or (job.name, lost.first) not in self.app.cancelled for lost in job.lost)
 
     def _cancelled_reminders(self):
         return {job for job, _ in self.app.cancelled if job in self.app.reminders}

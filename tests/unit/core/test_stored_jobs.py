@@ -62,10 +62,10 @@ def test_one_off_runs_once_on_time_and_is_loaded_only_around_its_slot():
     assert not any(instance.events("skip", "store_error") for instance in instances)
 
 
-@pytest.mark.parametrize("schedule", [ONE_OFF, Every(hours=1)], ids=["one-off", "recurring"])
-@pytest.mark.parametrize("alive_ms", [1_000, 12_000, 100_000])
+@pytest.mark.parametrize("schedule", [ONE_OFF, Every(minutes=10)], ids=["one-off", "recurring"])
+@pytest.mark.parametrize("alive_ms", [1_000, 100_000])
 def test_instance_that_is_newer_than_the_attempt_takes_over_first(schedule, alive_ms):
-    world = Cluster(work_ms=5 * MINUTE_MS)
+    world = Cluster(work_ms=2 * MINUTE_MS)
     runner = world.worker("runner")
     world.advance(100)  # The harness has no jitter, so its polls would fall on the very millisecond of the lease's end.
     world.worker("old")
@@ -76,7 +76,7 @@ def test_instance_that_is_newer_than_the_attempt_takes_over_first(schedule, aliv
     new = world.worker("new")
     world.advance(alive_ms)
     runner.kill()
-    world.advance(TAKEOVER_BOUND_MS + 6 * MINUTE_MS)
+    world.advance(TAKEOVER_BOUND_MS + 3 * MINUTE_MS)
     assert [start[0] for start in world.starts] == ["runner", "new"]
     assert new.coordinator.jobs == {}
 

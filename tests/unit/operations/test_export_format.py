@@ -79,6 +79,7 @@ jobs = st.builds(
     code_due_ms=st.none(),
     code_schedule=st.none(),
     hidden_until_ms=st.none(),
+    done_until_ms=st.none() | times,
 )
 
 
