@@ -19,7 +19,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-from leaselib.stores.sqlite import _schema
+from leaselib.stores.sqlite import _pins, _schema
 from leaselib.stores.sqlite._errors import is_locked
 from leaselib.stores.sqlite._locking import now_s
 
@@ -34,11 +34,16 @@ class Checkpointer:
     """
 
     def __init__(
-        self, db: sqlite3.Connection, wal_path: Path, connect_again: Callable[[], sqlite3.Connection | None]
+        self,
+        db: sqlite3.Connection,
+        wal_path: Path,
+        pins: list[_pins.Pin],
+        connect_again: Callable[[], sqlite3.Connection | None],
     ) -> None:
         self.due_s = {True: 0.0, False: 0.0}
         self._db = db
         self._wal_path = wal_path
+        self._pins = pins
         self._connect_again = connect_again
         self._second_db: sqlite3.Connection | None = None
         self._seen_version: object = None
@@ -73,8 +78,10 @@ class Checkpointer:
         with ExitStack() as reading:
             second_db.execute("BEGIN IMMEDIATE")
             try:
+                if _pins.has_reader_of_old_data(self._pins):
+                    return  # SQLite would copy only some pages, and a copy of the file would then be malformed.
                 [(is_busy, frames, copied_frames)] = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-                if is_busy or copied_frames < frames:  # A reader of older data holds the newer commits back.
+                if is_busy or copied_frames < frames:
                     return
                 db.execute("BEGIN")
                 reading.callback(db.execute, "ROLLBACK")

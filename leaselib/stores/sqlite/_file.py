@@ -100,8 +100,9 @@ def open_file(config: SQLiteConfig) -> DatabaseFile:
     except BaseException:
         db.close()
         raise
-    checkpointer = Checkpointer(db, Path(f"{path}-wal"), partial(_connect_again, path, file_id))
-    return DatabaseFile(db, wal_fd, file_id, side_files, _pins.pin(path), checkpointer)
+    pins = _pins.pin(path)
+    checkpointer = Checkpointer(db, Path(f"{path}-wal"), pins, partial(_connect_again, path, file_id))
+    return DatabaseFile(db, wal_fd, file_id, side_files, pins, checkpointer)
 
 
 def _identify(path: str) -> FileId | None:

@@ -24,8 +24,9 @@ if sys.platform == "linux":
 
 _IN_USE_BYTES = {"": (0x40000002, 510), "-shm": (128, 1)}
 """The start and length of SQLite's lock, by the file's suffix. Both are part of its file format."""
-_F_OFD_SETLK = 37
-"""`fcntl` lacks this name if Python was built with old headers, as portable builds are."""
+_F_OFD_GETLK, _F_OFD_SETLK = 36, 37
+"""`fcntl` lacks these names if Python was built with old headers, as portable builds are."""
+_FLOCK = struct.Struct("hhqqi4x")
 
 
 @dataclass(frozen=True)
@@ -83,6 +84,26 @@ def unpin(pins: list[Pin]) -> None:
             _unlocked.append(held)
 
 
+def has_reader_of_old_data(pins: list[Pin]) -> bool:
+    """Return whether a transaction is reading an older state. Call this with the write lock. Without pins, say no.
+
+    The -shm file has the number of frames at byte 16, and from byte 104 the last frame of four readers. Locks on its
+    bytes 124 to 127 show which of those are in use.
+    """
+    if sys.platform != "linux" or len(pins) < len(_IN_USE_BYTES):
+        return False
+    descriptor = pins[-1].descriptor
+    frames, *marks = struct.unpack("=16xI84x4I", os.pread(descriptor, 120, 0))
+    return any(mark < frames and _is_locked(descriptor, byte) for byte, mark in enumerate(marks, 124))
+
+
+def _is_locked(descriptor: int, byte: int) -> bool:
+    if sys.platform != "linux":
+        return False
+    found = fcntl.fcntl(descriptor, _F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0))
+    return bool(_FLOCK.unpack(found)[0] != fcntl.F_UNLCK)
+
+
 def _open(database: str, path: str) -> Pin:
     descriptor = os.open(path, os.O_RDONLY)
     return Pin(database, descriptor, os.fstat(descriptor), os.getpid())
@@ -109,4 +130,4 @@ def _reuse(path: str) -> Pin | None:
 
 def _set_lock(held: Pin, kind: int, start: int, length: int) -> None:
     if sys.platform == "linux":
-        fcntl.fcntl(held.descriptor, _F_OFD_SETLK, struct.pack("hhqqi4x", kind, os.SEEK_SET, start, length, 0))
+        fcntl.fcntl(held.descriptor, _F_OFD_SETLK, _FLOCK.pack(kind, os.SEEK_SET, start, length, 0))

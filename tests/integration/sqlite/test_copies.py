@@ -156,6 +156,20 @@ def test_commits_that_a_reader_held_back_are_copied_later(store, shop, path, che
     assert orders_in_copy(path) == 1
 
 
+@linux_only
+def test_copy_is_intact_while_a_reader_holds_back_some_commits(store, shop, path, checkpoints):
+    poll_twice(store)
+    shop.execute("INSERT INTO orders VALUES (zeroblob(50000)), (zeroblob(50000))")
+    with closing(sqlite3.connect(path, isolation_level=None)) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT count(*) FROM orders").fetchall()
+        shop.execute("CREATE TABLE invoices AS SELECT zeroblob(50000)")
+        poll_twice(store)
+        check_integrity(shutil.copy(path, path.with_name("early.db")))
+    poll_twice(store)
+    assert orders_in_copy(path) == 2
+
+
 def test_emptying_the_log_copies_nothing_if_a_writer_gets_in_first(store, shop, path, checkpoints):
     """That checkpoint may run without the write lock, so it must be unable to record frames as copied."""
     poll_twice(store)
