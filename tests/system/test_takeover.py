@@ -107,6 +107,8 @@ def test_takeover_before_the_next_slot_makes_that_slot_an_overlap(cluster):
 @pytest.mark.timing
 def test_next_slot_before_the_takeover_supersedes_the_dead_run(cluster):
     instances = cluster.boot(2)
+    # An instance that is newer than the attempt would take it over as soon as its lease ends.
+    cluster.until(lambda: len(cluster.store.instances()) == 2, "both instances to reach the store")
     next_ms, every_ms = slot_in(3)
     old_ms = wall_ms()
     lease_end = claim_and_abandon(cluster, "job", old_ms, lease_s=0.7)
