@@ -28,10 +28,9 @@ def uses_django() -> bool:
 
 
 def close_stale_django_connections() -> None:
-    """Give this thread's next call new connection objects, which hold no state such as a tenant.
+    """Prepare this thread's database connections for its next call, as Django does between requests.
 
-    Only a connection that `CONN_MAX_AGE` keeps open stays, as it does between requests, and only with one of Django's
-    own backends, whose state is known.
+    A third-party backend can hold any state, such as a tenant, so its connection is also closed and reset.
     """
     db: Any = sys.modules.get("django.db")
     with _logging_errors():
@@ -40,9 +39,18 @@ def close_stale_django_connections() -> None:
         db.close_old_connections()
         db.reset_queries()  # Under DEBUG, each connection keeps its last 9,000 queries.
         for connection in db.connections.all(initialized_only=True):
-            if connection.connection is None or not type(connection).__module__.startswith("django."):
-                del db.connections[connection.alias]
-                connection.close()
+            if not type(connection).__module__.startswith("django."):
+                _reset(connection)
+
+
+def _reset(connection: Any) -> None:
+    """Initialize the object again. A new one would leave code that has kept this one outside the job's transaction."""
+    settings, alias = connection.settings_dict, connection.alias
+    try:
+        connection.close()
+    finally:
+        vars(connection).clear()
+        connection.__init__(settings, alias)
 
 
 def close_django_connections() -> None:

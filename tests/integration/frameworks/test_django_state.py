@@ -28,7 +28,7 @@ class Cache(LocMemCache):
         self._cache = Client()
 """
 PROGRAM = """
-import asyncio, json, logging, queue, sys
+import asyncio, json, logging, queue, sys, threading
 import django
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -50,6 +50,8 @@ from django.urls import get_script_prefix, set_script_prefix
 scheduler, states, async_connections, errors = Scheduler("memory://", max_workers=1), queue.Queue(), [], []
 logging.getLogger("leaselib.engine").addFilter(errors.append)
 
+kept = threading.local()
+
 def connect():
     connections["default"].ensure_connection()
     async_connections.append(connections["default"])
@@ -58,6 +60,8 @@ def observe_and_change(*_):
     state = [connections["tenants"].tenant, len(connections["default"].queries)]
     state += [get_script_prefix(), settings.MEDIA_URL]
     connections["tenants"].tenant = "customer"
+    vars(kept).setdefault("connections", connections.all())
+    state.append(kept.connections == connections.all())
     for connection in connections.all():
         connection.cursor().execute("SELECT 1")
     caches["default"]
@@ -142,7 +146,8 @@ def test_handlers_and_listeners_inherit_nothing_from_earlier_calls(tmp_path, max
     project = Project(tmp_path)
     for name, text in {"program.py": PROGRAM, "backend/base.py": BACKEND, "cache.py": CACHE}.items():
         project.write(name, text)
-    assert json.loads(project.run("program.py", str(max_age))) == [["public", 0, "/shop/", "/shop/media/"]] * 10
+    states = json.loads(project.run("program.py", str(max_age)))
+    assert states == [["public", 0, "/shop/", "/shop/media/", True]] * 10
 
 
 @pytest.mark.long

@@ -29,14 +29,12 @@ settings.configure(
 )
 django.setup()
 scheduler, results, clients = Scheduler("memory://", max_workers=1, catch_up=0), queue.Queue(), set()
-databases = set()
 scheduler.on("success", results.put)
 
 @scheduler.every(days=36500)
 def invoice():
     print(translation.get_language(), timezone.get_current_timezone_name())
-    clients.add(caches["default"])
-    databases.add(connections["default"])
+    clients.update([caches["default"], connections["default"]])
     translation.activate("fr")
     timezone.activate("Europe/Paris")
 
@@ -44,7 +42,7 @@ with scheduler:
     for _ in range(3):
         scheduler.run_now("invoice")
         results.get(timeout=20)
-print(len(clients), "cache,", len(databases), "connection objects")
+print(len(clients), "clients")
 """
 
 
@@ -130,7 +128,7 @@ def test_failing_teardown_is_logged_and_does_not_fail_the_run(caplog):
 
 @pytest.mark.system
 @pytest.mark.extended
-def test_django_forgets_language_zone_and_closed_connections_but_reuses_its_cache(tmp_path):
+def test_django_forgets_language_and_zone_but_reuses_its_clients(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", DJANGO_PROGRAM)
-    assert project.run("program.py").splitlines() == [*["en-us UTC"] * 3, "1 cache, 3 connection objects"]
+    assert project.run("program.py").splitlines() == [*["en-us UTC"] * 3, "2 clients"]
