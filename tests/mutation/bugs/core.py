@@ -213,7 +213,7 @@ edit(
 )
 
 
-@wrapper("_core.jobs.run_requests:RunRequests.apply", Workday("L1", first=1))
+@wrapper("_core.jobs.run_requests:RunRequests.apply", Workday("L1", first=3))
 def run_requests_are_ignored(original, *args):
     pass
 
