@@ -244,7 +244,7 @@ def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
                 page.get_by_label("Username").fill(user)
                 page.get_by_label("Password:").fill(user)
                 page.get_by_role("button", name="Log in").click()
-                page.get_by_role("link", name="View the failure").click()
+                page.get_by_role("link", name="KeyError").click()
                 expect(page.locator("[data-key=Traceback]")).to_contain_text("raise errors.pop()")
                 page.get_by_label("Time zone").select_option("local")
                 expect(page.locator("#clock")).to_contain_text("GMT+9")
