@@ -407,7 +407,9 @@ def fork_repeatedly(scheduler):
     for number in range(CONF["children"]):
         child = os.fork()
         if not child:
-            files = [file.path for file in psutil.Process().open_files() if store_file and store_file in file.path]
+            opened = [file for file in psutil.Process().open_files() if store_file and store_file in file.path]
+            # The store's pins are the only read-only descriptors besides that of the -wal file, and must stay open.
+            files = [file.path for file in opened if file.mode != "r" or file.path.endswith("-wal")]
             if files or scheduler.runner is not None or scheduler.running:
                 record("inherited", files=files, runner=scheduler.runner, running=str(scheduler.running))
             exits[number % len(exits)]()
