@@ -107,6 +107,8 @@ class SQLiteConnection:
         """Begin a transaction. If the file was deleted or replaced, switch to the one that is now at the path."""
         while True:
             file = self._handle.open()
+            if now_s() >= file.checkpointer.due_s[write]:
+                file.drop_cached_pages()
             if use_advisory_lock:
                 _locking.acquire_advisory_lock(file.wal_fd)
             file.db.execute("BEGIN IMMEDIATE" if write else "BEGIN")

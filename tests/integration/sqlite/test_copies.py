@@ -1,15 +1,16 @@
 """An application that shares the store's file, or keeps it in its data folder, can still back it up by copying."""
 
+import gc
 import shutil
 import sqlite3
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 
 import psutil
 import pytest
 
-from leaselib import SQLiteStore
+from leaselib import Every, SQLiteStore, StoreError
 from leaselib._process import fork_guard
 from leaselib.stores.sqlite import _checkpointer, _handle
 from tests.support.sqlite_files import check_integrity, claim, forked, pooled_file, slot
@@ -198,6 +199,36 @@ def test_backup_can_be_copied_into_place_after_a_kill(store, shop, path, tmp_pat
     shutil.copy(f"{path}-wal", f"{restored}-wal")  # A killed process leaves this file as it is.
     check_integrity(restored)
     assert orders_in_copy(restored) == 5
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("first_operation", [poll_twice, lambda _: None], ids=["read", "write"])
+@pytest.mark.parametrize(
+    "later_change",
+    ["INSERT INTO orders VALUES (zeroblob(50000))", "DELETE FROM orders", "DELETE FROM orders; VACUUM"],
+    ids=["grown", "emptied", "shrunk"],
+)
+def test_store_does_not_damage_a_backup_that_is_copied_over_an_idle_file(
+    store, shop, path, checkpoints, later_change, first_operation
+):
+    shop.execute("INSERT INTO orders VALUES (zeroblob(50000))")
+    with closing(sqlite3.connect(path.with_name("backup.db"))) as backup:
+        shop.backup(backup)
+    shop.executescript(later_change)
+    shop.close()
+    claim(store, "newer than the backup", slot(0), "token")
+    poll_twice(store)
+
+    subprocess.run(["cp", path.with_name("backup.db"), path], check=True)
+    with suppress(StoreError):  # SQLite refuses a larger file until every connection has been closed.
+        first_operation(store)
+        store.put_job("job", "handler", Every(60), kwargs={"text": "x" * 10_000})
+
+    store.close()
+    gc.collect()  # The traceback of an error keeps its connection open.
+    check_integrity(path)
+    assert orders_in_copy(path) == 1
+    assert "newer than the backup" not in store.jobs()
 
 
 def test_repeated_schema_changes_are_not_taken_for_damage(store, shop, monkeypatch):
