@@ -74,6 +74,11 @@ class Review(NamedTuple):
         slots_ms.update(islice(lost_slots.failed_ms(self.state), MAX_SKIP_COUNT + len(active_ms)))
         return sorted(slots_ms - active_ms)[-MAX_SKIP_COUNT:]
 
+    def describe_missing_work(self, now_ms: int) -> str:
+        """Name the failed and lost slots for a warning. The text is empty if there are none."""
+        failed_ms = (slot_ms for slot_ms in self.failed_slots_ms(now_ms) if not lost_slots.is_lost(self.state, slot_ms))
+        return lost_slots.describe(self.state.facts.lost, failed_ms)
+
     def cancelled_ms(self) -> set[int]:
         """Return the slots whose last try was cancelled. If they are listed, they are rerun only by name."""
         is_cancelled = {lost.first_ms: True for lost in self.state.facts.lost if lost.reason == CANCELLED}

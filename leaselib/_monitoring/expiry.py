@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from leaselib._model import lost_slots, rules, run_requests
+from leaselib._model import rules, run_requests
 from leaselib._model.records import JobState
 from leaselib._model.registry import handler_name_of, removal
 from leaselib._model.repairs import Review
@@ -59,7 +59,7 @@ def _delete_batch(scan: Scan, names: Sequence[str]) -> None:
 
 
 def _is_deleted_stored_job(state: JobState) -> bool:
-    """Return whether `delete_job` has removed a job, which dismisses its missing work."""
+    """Return whether `delete_job` has removed a job, and so has already named its missing work."""
     return not state.facts.is_defined and state.newest is not None and handler_name_of(state.newest) is not None
 
 
@@ -68,8 +68,7 @@ def _describe_missing_work(scan: Scan, review: Review) -> str:
     plan = plan_job(review, scan.fleet, scan.now_ms)
     if plan is not None and plan.rule == "succeeded-since":
         return ""
-    failed_ms = (ms for ms in review.failed_slots_ms(scan.now_ms) if not lost_slots.is_lost(review.state, ms))
-    return lost_slots.describe(review.state.facts.lost, failed_ms)
+    return review.describe_missing_work(scan.now_ms)
 
 
 def _end_of_grace_ms(review: Review, now_ms: int) -> int:

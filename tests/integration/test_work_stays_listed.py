@@ -11,6 +11,7 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.gaps import find_gaps
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.overdue import find_overdue
+from leaselib._operations.bulk import BulkActions
 from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.repair.engine import queue_repair
 from leaselib._operations.repair.plan import plan_repair
@@ -396,9 +397,35 @@ def test_spared_job_is_deleted_quietly_within_a_day_once_its_work_is_not_missing
     site.clean_up(120_000)
     site.start("handler")
     getattr(site.store, action.replace("delete", "delete_job"))("job", *[site.slot(0)] * (action != "delete"))
+    assert len(caplog.messages) == (action == "delete")
+    caplog.clear()
     site.world.advance(5_000)
     site.clean_up(DAY_MS)
     assert (site.store.runs("job"), caplog.messages) == ([], [])
+
+
+def delete_in_bulk(store):
+    BulkActions(store, actor=None, reason="", timeout=10).delete(Selection(handler="send"))
+
+
+@pytest.mark.parametrize("delete", [lambda store: store.delete_job("job"), delete_in_bulk], ids=["one", "bulk"])
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_deletion_names_the_missing_work_that_it_drops(site, delete, is_repaired, caplog):
+    site.script = [FAILURE, Work(), FAILURE]
+    site.start("stored", max_late=1, catch_up=0)
+    site.until(2.2)
+    site.rerun(1)  # It fails too, but is the same work.
+    site.instance.kill()
+    site.until(4.3)
+    site.start("stored", max_late=1, catch_up=0)
+    site.until(4.5)
+    if is_repaired:
+        site.repair()
+    caplog.clear()
+    delete(site.store)
+    slots = "{} (failed), {} to {} (lost)".format(*(format_iso(site.slot(number)) for number in (1, 3, 4)))
+    assert caplog.messages == ([] if is_repaired else [f"Job 'job': It was deleted with its missing work: {slots}."])
+    assert site.store.get_job("job") is None
 
 
 def test_purge_names_the_failures_that_it_drops_and_keeps_the_slots_of_a_downtime(site, caplog):

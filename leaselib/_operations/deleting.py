@@ -1,0 +1,51 @@
+"""Delete stored jobs, and name the missing work that goes with them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from leaselib._model import lost_slots, repairs
+from leaselib._model.records import JobState
+from leaselib._operations.put_planning import plan_delete
+from leaselib._operations.rerun_targets import SEARCHED_RUNS
+from leaselib._operations.settling import log_warnings
+from leaselib._operations.storage import Storage, send_all
+from leaselib._operations.updates import Change, Plan, Result, update_jobs
+from leaselib.errors import StoreError
+
+
+class Deletion:
+    """Plans and writes deletions, on the store's own connections or in the transaction of `connection`."""
+
+    def __init__(self, store: Storage, timeout: float, connection: Any = None) -> None:
+        self._store = store
+        self._timeout = timeout
+        self._connection = connection
+        self._missing_work: dict[str, str] = {}
+
+    def plan(self, state: JobState, now_ms: int) -> Change | None:
+        """Return the change that deletes a stored job, or None if there is no such job."""
+        change = plan_delete(state, now_ms)
+        if change is not None:
+            self._missing_work[state.job] = self._describe_missing_work(state, now_ms)
+        return change
+
+    def write(self, plans: dict[str, Plan]) -> dict[str, Result]:
+        """Apply plans that call `plan`, and log a warning for each deleted job that had missing work."""
+        outcomes = update_jobs(self._store, plans, timeout=self._timeout, connection=self._connection)
+        for job, outcome in outcomes.items():
+            if (slots := self._missing_work.pop(job, "")) and outcome is True:
+                log_warnings(job, [f"It was deleted with its missing work: {slots}."])
+        return outcomes
+
+    def _describe_missing_work(self, state: JobState, now_ms: int) -> str:
+        if not state.facts.lost and not repairs.may_have_open_failures(state):
+            return ""
+        reads = repairs.reads(state, SEARCHED_RUNS)
+        try:
+            runs = send_all(self._store, reads, self._timeout, self._connection) if reads else []
+        except StoreError as error:
+            if error.job is None or error.transient:
+                raise
+            return lost_slots.describe(state.facts.lost, state.facts.failure_slots)  # One of its runs is malformed.
+        return repairs.review(state, runs).describe_missing_work(now_ms)
