@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import os
 import sys
 import threading
 from collections.abc import Callable
@@ -30,6 +31,7 @@ THREAD_POLL_INTERVAL_S = 0.05
 EARLY_EXIT_MS = 1_000
 
 _log = get_logger("leaselib.scheduler")
+_expects_pools: set[int] = set()
 
 
 def stop_all_schedulers() -> None:
@@ -105,8 +107,13 @@ def install_hooks() -> None:
         at_main_thread_exit(_stop_before_pools_close)
 
 
+def expect_pools() -> None:
+    """Stop before step 1 even if no pool exists at that moment, because each call of a handler creates its own."""
+    _expects_pools.add(os.getpid())
+
+
 def _stop_before_pools_close() -> None:
-    if detection.pool_threads():
+    if os.getpid() in _expects_pools or detection.pool_threads():
         _stop_when_serving_ends()
 
 

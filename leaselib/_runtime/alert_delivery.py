@@ -10,7 +10,7 @@ from functools import partial
 from leaselib._runtime.alert_texts import Incident
 from leaselib._runtime.alerts import Alerts
 from leaselib._runtime.consumer import Consumer
-from leaselib._runtime.django_connections import close_django_connections
+from leaselib._runtime.django_connections import close_django_connections, close_stale_django_connections
 from leaselib._runtime.listeners import Listeners
 from leaselib._runtime.settings import RuntimeSettings
 from leaselib._util import clock
@@ -74,6 +74,7 @@ class AlertDelivery(Consumer[Callable[[], None]]):
             item()
         except Exception:  # noqa: BLE001
             _log.exception("An alert could not be prepared. This is a bug in leaselib.")
+        close_stale_django_connections()  # This also resets them.
         close_django_connections()
         with self._changed:
             dropped, self._dropped = self._dropped, 0

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
 from leaselib._process import detection
@@ -64,30 +64,6 @@ def close_django_connections() -> None:
             if not any(base.__module__.startswith(_CACHES_WITH_SHARED_POOLS) for base in type(cache).__mro__):
                 cache.close()
             _disconnect_redis(cache)
-
-
-@contextmanager
-def own_thread_for_async_queries() -> Iterator[None]:
-    """Give the block its own thread for `sync_to_async`, as Django gives each request, and close its connections.
-
-    Under `asyncio.run()`, the async ORM otherwise uses one thread of the process, whose connection nobody ever closes.
-    """
-    sync: Any = sys.modules.get("asgiref.sync")
-    if not hasattr(sync, "SyncToAsync") or not uses_django():
-        yield
-        return
-    scope = sync.ThreadSensitiveContext()
-    sync.SyncToAsync.thread_sensitive_context.set(scope)
-    try:
-        yield
-    finally:
-        executors = sync.SyncToAsync.context_to_thread_executor
-        executor = executors.get(scope)
-        # A coroutine that outlives the block would otherwise get another thread, and keep its connection.
-        executors[scope] = sync.SyncToAsync.single_thread_executor
-        if executor is not None:
-            with suppress(RuntimeError):  # The interpreter is exiting.
-                executor.submit(close_django_connections)  # The thread ends when the executor is collected.
 
 
 def cache_clients() -> dict[str, Any]:

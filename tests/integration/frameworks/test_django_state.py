@@ -73,8 +73,12 @@ scheduler.handler("work")(lambda: observe_and_change())
 scheduler.on("success", observe_and_change)
 for number in range(5):
     scheduler.put_job(f"job{number}", "work", At(scheduler.store.now()))
+scheduler.on_problem(observe_and_change)
+scheduler.on_problem(lambda subject, text: observe_and_change())
+scheduler.every(days=300, name="fails", run_on_start=True, catch_up=0)(lambda: 1 / 0)
+logging.getLogger("leaselib.scheduler").disabled = True
 with scheduler:
-    print(json.dumps([states.get(timeout=30) for _ in range(10)]))
+    print(json.dumps([states.get(timeout=30) for _ in range(12)]))
     until(lambda: not any(one.connection for one in async_connections), "the async ORM's connections to close")
 assert not errors, errors
 """
@@ -112,6 +116,66 @@ loop.call_soon_threadsafe(may_query.set)
 assert len({used_threads.get(timeout=30) for _ in range(5)}) == 1
 until(lambda: sum("Executor" in thread.name for thread in threading.enumerate()) == 1, "the calls' threads to end")
 """
+ASYNC_PRELUDE = """
+import asyncio, queue, threading
+import django, django.db
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django.conf import settings
+from leaselib import Scheduler
+from tests.support.waiting import until
+
+settings.configure()
+django.setup()
+scheduler, outcomes = Scheduler("memory://", catch_up=0), queue.Queue()
+scheduler.on("success", outcomes.put)
+scheduler.on("failed", outcomes.put)
+
+def start(function):
+    scheduler.every(days=300)(function)
+    scheduler.start().run_now(function.__name__)
+"""
+ASYNC_JOBS = {
+    "own contexts run in parallel": """
+together = threading.Barrier(3, timeout=20)
+
+async def query():
+    async with ThreadSensitiveContext():
+        await sync_to_async(together.wait)()
+
+async def query_all():
+    await asyncio.gather(query(), query(), query())
+
+@start
+def work():
+    asyncio.run(query_all())
+
+print(outcomes.get(timeout=30).name == "success")
+""",
+    "deadlock is reported": """
+@start
+def work():
+    asyncio.run(sync_to_async(lambda: asyncio.run(sync_to_async(int)()))())
+
+print("would deadlock" in outcomes.get(timeout=30).error)
+""",
+    "first query during the exit": """
+@start
+def earlier():
+    asyncio.run(sync_to_async(int)())
+
+outcomes.get(timeout=30)
+until(lambda: not any("Executor" in thread.name for thread in threading.enumerate()), "the call's thread to end")
+started = threading.Event()
+
+@start
+def work(ctx):
+    started.set()
+    ctx.signal.wait(30)
+    print(asyncio.run(sync_to_async(bool)(1)))
+
+started.wait(30)
+""",
+}
 SHARED_POOL = """
 import queue, sys
 import django
@@ -142,12 +206,12 @@ with scheduler:
 
 
 @pytest.mark.parametrize("max_age", [0, 600])
-def test_handlers_and_listeners_inherit_nothing_from_earlier_calls(tmp_path, max_age):
+def test_handlers_listeners_and_alerts_inherit_nothing_from_earlier_calls(tmp_path, max_age):
     project = Project(tmp_path)
     for name, text in {"program.py": PROGRAM, "backend/base.py": BACKEND, "cache.py": CACHE}.items():
         project.write(name, text)
     states = json.loads(project.run("program.py", str(max_age)))
-    assert states == [["public", 0, "/shop/", "/shop/media/", True]] * 10
+    assert states == [["public", 0, "/shop/", "/shop/media/", True]] * 12
 
 
 @pytest.mark.long
@@ -155,6 +219,13 @@ def test_coroutines_that_outlive_their_jobs_share_one_thread_and_so_one_connecti
     project = Project(tmp_path)
     project.write("program.py", LATE_COROUTINES)
     assert project.run("program.py") == ""
+
+
+@pytest.mark.parametrize("case", ASYNC_JOBS)
+def test_async_code_works_as_in_a_management_command(tmp_path, case):
+    project = Project(tmp_path)
+    project.write("program.py", ASYNC_PRELUDE + ASYNC_JOBS[case])
+    assert "True" in project.run("program.py").splitlines()
 
 
 @pytest.mark.long
