@@ -81,6 +81,7 @@ class Ledger:
         self._boot_ms = boot_ms
         self._offset_ms = wall_ms - boot_ms()
         self._sent_ms: dict[str, int] = {}
+        self._retry_ms: float = boot_ms()
         self._token = randomness.SYSTEM.token()
 
     def now_ms(self) -> int:
@@ -95,7 +96,7 @@ class Ledger:
 
     def refresh(self) -> None:
         """Read what the other instances have written."""
-        self.is_shared = self._store.keeps_metadata
+        self.is_shared = self._store.keeps_metadata and self._boot_ms() >= self._retry_ms
         self.unsent = dict(skip_invalid(_decode_unsent, self._list(EntryKind.UNSENT_ALERTS)))
         self._read_markers()
 
@@ -139,7 +140,7 @@ class Ledger:
         try:
             now_ms = to_ms(self._store.send_request(Ping(), TIMEOUT_S).now)
         except StoreError:
-            self.is_shared = False
+            self._note_failure()
             return []
         self._offset_ms = now_ms - self._boot_ms()
         self._sent_ms |= {
@@ -149,11 +150,16 @@ class Ledger:
         self._sent_ms = {key: at_ms for key, at_ms in self._sent_ms.items() if at_ms < now_ms + MAX_SENDING_MS}
         return [one.name for one in markers if one.text == "sending" and abs(now_ms - one.at_ms) < MAX_SENDING_MS]
 
+    def _note_failure(self) -> None:
+        """Do without the store for a moment, so that the alerts of an outage do not each wait for a timeout."""
+        self.is_shared = False
+        self._retry_ms = self._boot_ms() + TIMEOUT_S * 1000
+
     def _list(self, kind: str) -> list[Entry]:
         try:
             return self._store.send_request(ListEntries(kind), TIMEOUT_S) if self.is_shared else []
         except StoreError:  # The scheduler thread reports an outage.
-            self.is_shared = False
+            self._note_failure()
             return []
 
     def _put(self, kind: str, name: str, text: str) -> None:
@@ -161,7 +167,7 @@ class Ledger:
             if self.is_shared:
                 self._store.send_request(PutEntry(kind, name, text, MAX_ENTRIES), TIMEOUT_S)
         except StoreError:
-            self.is_shared = False
+            self._note_failure()
 
 
 def has_unsent_alerts(store: Store) -> bool:

@@ -23,8 +23,6 @@ from leaselib.events import Event
 TRANSIENT_STORE_ERRORS = ("unreachable", "locked")
 MAX_TRACEBACK_LENGTH = 16 * 1024
 MAX_NAMED_JOBS = 10
-MAX_SETTLING_MS = 300_000
-"""How long after a downtime an instance may still record the slots that it has cost."""
 
 _LOST_SLOTS = "lost slots"
 _URL_PASSWORD = re.compile(r"""(\w{0,20}://[^\s:/\[]*:)(?:(?!["'][,}\]]|://)\S)+(?=@)""")
@@ -159,8 +157,7 @@ def _describe_job_problem(incident: Incident) -> Alert:
         slots = f"its slot at {slot}" if count == 1 else f"{format_skip_count(count)} slots, the first at {slot}"
         summary = f"Job {job!r} did not run for {slots}: {SKIP_REASONS[str(event.reason)]}."
         advice = f"{suggest_command('status --lost')} lists the lost slots of all jobs."
-        since_ms = max(to_ms(event.slot or event.at), to_ms(event.at) - MAX_SETTLING_MS)
-        return alert("has lost slots", summary, advice, _advise_rerun())._replace(topic=_LOST_SLOTS, since_ms=since_ms)
+        return alert("has lost slots", summary, advice, _advise_rerun())._replace(topic=_LOST_SLOTS)
     if event.name == "blocked":
         advice = f"If the run is stuck, stop it with {suggest_command('cancel', job)}, and set max_runtime."
         return alert("is blocked by a long run", f"{run} is still running, so later slots are skipped.", advice)

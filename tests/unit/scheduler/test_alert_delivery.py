@@ -192,6 +192,22 @@ def test_downtime_sends_one_alert_for_all_lost_slots(site):
     assert all(f" {command}`" in site.texts[0] for command in ("--lost", "--missing"))
 
 
+@pytest.mark.parametrize("is_dismissed", [False, True])
+def test_slot_that_is_lost_just_after_an_alert_is_reported_later(site, is_dismissed):
+    site.scheduler = Scheduler("memory://", max_workers=1)
+    site.scheduler.on_problem(site.mail)
+    site.scheduler.cron("0 6 * * *", name="backup")(lambda ctx: ctx.sleep(1800))
+    for name, limit in (("rates", 60), ("invoices", 240)):
+        site.scheduler.cron("1 6 * * *", name=name, max_late=limit, catch_up=limit)(site.call_api)
+    with site.simulate(instances=1) as simulation:
+        simulation.advance(hours=3, minutes=45)
+        if is_dismissed:
+            simulation.store.dismiss("invoices")
+        simulation.advance(hours=3)
+    reported = [subject.split()[0] for subject in site.subjects if "lost slots" in subject]
+    assert reported == (["rates"] if is_dismissed else ["rates", "invoices"])
+
+
 @pytest.mark.parametrize("takes_ctx", [True, False])
 def test_alert_asks_for_a_rerun_only_if_a_repair_would_make_a_call(site, takes_ctx):
     site.scheduler.add((lambda ctx: None) if takes_ctx else (lambda: None), Every(hours=1), name="report")
@@ -268,6 +284,25 @@ def test_alert_is_sent_once_by_an_instance_that_cannot_consult_the_store(site, m
         site.invoice("anna")
         site.invoice("ben")
     assert site.subjects == ["invoice failed (ConnectionError)"]
+
+
+def test_alerts_of_one_outage_wait_for_the_store_only_once(site, monkeypatch):
+    for number in range(6):
+        site.scheduler.add(site.call_api, Every(hours=1), name=f"report-{number}")
+    with site.simulate(instances=1) as simulation:
+        simulation.advance(seconds=5)
+        send, timeouts = simulation.store.send_request, []
+
+        def time_out(request, *timeout):
+            if isinstance(request, ListEntries | PutEntry) and "alerts" in request.kind:
+                timeouts.append(request)
+                raise StoreError("The server did not respond.", transient=True)
+            return send(request, *timeout)
+
+        monkeypatch.setattr(simulation.store, "send_request", time_out)
+        simulation.advance(seconds=58)
+        assert len(site.subjects) == 6
+        assert len(timeouts) <= 2  # The overdue scan also looks for unsent alerts.
 
 
 def test_malformed_entries_keep_no_alert_from_being_sent(site):
