@@ -7,6 +7,7 @@ import logging.handlers
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from leaselib.cli._service import LOG_FORMAT
 
@@ -65,7 +66,7 @@ class _Router(logging.NullHandler):
         for handler in logging.root.handlers:
             if record.levelno < handler.level:
                 continue
-            if not _may_print(handler):
+            if not _may_print(handler, self._console.level):
                 if is_wanted:
                     handler.handle(record)
             elif _takes_over(handler, is_wanted=is_wanted, needs_our_format=record.levelno >= self._console.level):
@@ -80,12 +81,23 @@ class _Router(logging.NullHandler):
         return True
 
 
-def _may_print(handler: logging.Handler) -> bool:
+def _may_print(handler: logging.Handler, our_level: int) -> bool:
     """Return whether a handler may lead to the console, as a queue, Rich or loguru can."""
+    if _is_off_in_production(handler):
+        return False
     if isinstance(handler, logging.StreamHandler):
         return handler.stream in (sys.stdout, sys.stderr)
-    # A handler that takes only errors, such as Django's AdminEmailHandler, notifies someone.
-    return handler.level < logging.ERROR and not isinstance(handler, _NEVER_PRINT)
+    if handler.level >= logging.ERROR or isinstance(handler, _NEVER_PRINT):
+        return False  # One that takes only errors, such as Django's AdminEmailHandler, notifies someone.
+    # Rely on an unknown kind only if it gets the whole log. Otherwise the console might show only the successes.
+    return isinstance(handler, logging.handlers.QueueHandler) or max(handler.level, logging.root.level) <= our_level
+
+
+def _is_off_in_production(handler: logging.Handler) -> bool:
+    """Return whether Django's `require_debug_true` turns a handler off. That filter does not object to any record."""
+    require_debug = getattr(sys.modules.get("django.utils.log"), "RequireDebugTrue", ())
+    filters: list[Any] = handler.filters
+    return any(isinstance(one, require_debug) and not one.filter(logging.makeLogRecord({})) for one in filters)
 
 
 def _takes_over(handler: logging.Handler, *, is_wanted: bool, needs_our_format: bool) -> bool:

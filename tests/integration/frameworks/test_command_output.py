@@ -152,6 +152,28 @@ def test_worker_prints_nothing_that_a_filter_drops(log_in_worker, make_handler, 
     assert [line.split()[-1] for line in log_in_worker(handler, root_level)] == ["failed"]
 
 
+@pytest.mark.parametrize(("debug", "printer"), [(True, "theirs"), (False, "ours")])
+def test_worker_prints_if_djangos_console_is_only_for_debugging(log_in_worker, monkeypatch, debug, printer):
+    django_log = pytest.importorskip("django.utils.log")
+    monkeypatch.setitem(vars(django_log), "settings", SimpleNamespace(DEBUG=debug))
+    handler = queue_to_console()
+    handler.addFilter(django_log.RequireDebugTrue())
+    assert log_in_worker(handler, logging.INFO) == [f"{printer} success", f"{printer} failed"]
+
+
+@pytest.mark.parametrize(
+    ("root_level", "printed", "received"),
+    [(logging.WARNING, ["ours success", "ours failed"], ["failed"]), (logging.INFO, [], ["success", "failed"])],
+)
+def test_handler_of_unknown_kind_never_leaves_only_the_successes_on_the_console(
+    log_in_worker, root_level, printed, received
+):
+    handler, records = logging.Handler(), []
+    handler.emit = records.append
+    assert log_in_worker(handler, root_level) == printed
+    assert [record.msg for record in records] == received
+
+
 def test_worker_prints_although_the_project_logs_to_a_file(log_in_worker, tmp_path):
     with closing(logging.FileHandler(tmp_path / "log")) as file:
         assert log_in_worker(file, logging.INFO) == ["ours success", "ours failed"]
