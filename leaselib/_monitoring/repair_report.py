@@ -88,7 +88,7 @@ class PlanRow(NamedTuple):
                 "process first, or the work may be done twice."
             )
         if self.waits_for == "takeover":
-            notes.append("The first call continues a run whose instance has died.")
+            notes.append("An unfinished run must be taken over first. If its call hangs, restart its instance.")
         elif self.waits_for:
             notes.append(f"The calls are queued, and wait for {AWAITED[self.waits_for]}.")
         return [*notes, *(f"Left out: {LEFT_OUT[cause]}." for cause in self.left_out)]

@@ -125,7 +125,8 @@ def _print_overlaps(overlapped: dict[str, set[int]]) -> None:
     for job, slots_ms in overlapped.items():
         print_text(
             f"Job {job} lost {pluralize(len(slots_ms), 'current slot')} during the repair. To rerun that work too, use "
-            f"{suggest_command('rerun --missing', job)}."
+            f"{suggest_command('rerun --missing', job)}. If a rerun lasted for several slots, only the first is lost, "
+            f"and {suggest_command('runs', job)} shows the others as skipped."
         )
 
 

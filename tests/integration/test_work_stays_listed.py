@@ -352,6 +352,14 @@ def test_slot_whose_call_still_hangs_stays_listed_and_is_rerun_only_by_name(site
 
 
 @both_kinds
+def test_plan_counts_no_call_for_an_unfinished_run_that_hangs(site, kind):
+    site.script = [FAILURE, Work(DAY_MS)]
+    site.start(kind, max_runtime=1, lease=6)
+    site.until(2.7)
+    assert (site.repair(), site.calls) == (1, [1, 2])
+
+
+@both_kinds
 @pytest.mark.parametrize(("has_ctx", "calls"), [(True, [1, 2, 3]), (False, [1])])
 def test_repair_after_a_crash_and_a_downtime_makes_the_calls_of_its_plan(site, kind, has_ctx, calls):
     site.script = [Work(DAY_MS)]

@@ -129,7 +129,7 @@ def plan_job(review: Review, fleet: Fleet, now_ms: int) -> JobPlan | None:
     return plan._replace(
         holds=holds if plan.is_per_slot else Holds(job=holds.job),
         omissions=tuple(cause for cause, applies in omissions.items() if applies and plan.is_per_slot),
-        dead_run_ms=_dead_run_ms(plan, now_ms),
+        dead_run_ms=_dead_run_ms(plan, fleet, now_ms),
         may_still_run_on=_surviving_runners(review, fleet),
     )
 
@@ -199,11 +199,12 @@ def is_abandoned(run: Record, now_ms: int, since_ms: int = MIN_TIME_MS) -> bool:
     return now_ms > max(run.lease_end_ms, since_ms) + run.lease_ms
 
 
-def _dead_run_ms(plan: JobPlan, now_ms: int) -> int | None:
+def _dead_run_ms(plan: JobPlan, fleet: Fleet, now_ms: int) -> int | None:
     if plan.rule == "no-context":
         return None  # That run is the one call.
     runs = (run for run in plan.state.unfinished[-1:] if run.rerun_of_ms is None and run.cancel_request is None)
-    return next((run.slot_ms for run in runs if is_abandoned(run, now_ms)), None)
+    dead_ms = (run.slot_ms for run in runs if is_abandoned(run, now_ms))
+    return next((slot_ms for slot_ms in dead_ms if slot_ms not in fleet.hung_slots_ms(plan.state.job)), None)
 
 
 def _surviving_runners(review: Review, fleet: Fleet) -> frozenset[str]:
