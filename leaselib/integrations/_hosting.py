@@ -80,7 +80,7 @@ class HostedScheduler(Scheduler):
         self._default_around = options.get("around")
         self._application.listeners.context = framework_context
         self._no_jobs_advice = ""
-        self._describe_small_pools: Callable[[], list[str]] = list
+        self._describe_hazards: Callable[[], list[str]] = list
 
     def start(self) -> Scheduler:
         """Start running jobs. See `Scheduler.start`."""
@@ -100,7 +100,7 @@ class HostedScheduler(Scheduler):
             return
         if wait_until_loaded is None:
             self._warn_if_empty()
-            for description in self._describe_small_pools():
+            for description in self._describe_hazards():
                 _log.warning("%s", description)
             return
         if detection.is_master():  # It may fork while a thread of ours polls, so its workers check.

@@ -257,7 +257,7 @@ class Jobs(ForeignMethodHints):
         scheduler = _hosting.HostedScheduler(url, app_context, options)
         scheduler._suggest_program(_flask_program(app))
         scheduler._no_jobs_advice = _NO_JOBS_ADVICE
-        scheduler._describe_small_pools = lambda: _describe_small_pools(app, scheduler._jobs_at_once())
+        scheduler._describe_hazards = lambda: _describe_small_pools(app, scheduler._jobs_at_once())
         if is_server:
             scheduler._require_store()
         _warn_about_shared_cache(app, scheduler.store)
@@ -278,10 +278,8 @@ class Jobs(ForeignMethodHints):
 
 def _describe_small_pools(app: Flask, at_once: int) -> list[str]:
     """Describe each pool of Flask-SQLAlchemy that jobs can empty. Only a `QueuePool` with both limits has a size."""
-    if "sqlalchemy" not in app.extensions:
-        return []
-    with app.app_context():
-        engines = getattr(app.extensions["sqlalchemy"], "engines", {})  # Flask-SQLAlchemy 2 has no such attribute.
+    # The public `engines` needs an app context, whose end would call the application's teardown functions.
+    engines = getattr(app.extensions.get("sqlalchemy"), "_app_engines", {}).get(app, {})
     pools = {key: engine.pool for key, engine in engines.items() if getattr(engine.pool, "_max_overflow", -1) >= 0}
     return [
         f"The pool of database {key or 'default'!r} has {size} connections, and {at_once} jobs can run at once. Each "

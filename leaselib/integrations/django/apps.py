@@ -26,7 +26,7 @@ class LeaselibConfig(AppConfig):
         """Import every application's `jobs.py`. In a server, start the scheduler unless `START` is False."""
         autodiscover_modules("jobs")
         project_scheduler._no_jobs_advice = _describe_discovery()
-        project_scheduler._describe_small_pools = _describe_small_pools
+        project_scheduler._describe_hazards = _describe_hazards
         for check in _checks.CHECKS:
             checks.register(check, _checks.TAG)
         is_server = _is_known_server()
@@ -50,9 +50,10 @@ def _describe_discovery() -> str:
     )
 
 
-def _describe_small_pools() -> list[str]:
-    """Production servers run no system checks."""
-    return [f"{warning.msg} {warning.hint}" for warning in _checks.check_connection_pools()]
+def _describe_hazards() -> list[str]:
+    """Describe the settings with which jobs make requests fail. Production servers run no system checks."""
+    warnings = *_checks.check_shared_sqlite_file(), *_checks.check_connection_pools()
+    return [f"{warning.msg} {warning.hint}" for warning in warnings if not warning.is_silenced()]
 
 
 def _is_known_server() -> bool:

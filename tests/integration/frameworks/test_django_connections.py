@@ -113,10 +113,11 @@ from flask_sqlalchemy import SQLAlchemy
 from leaselib.integrations.flask import Jobs
 
 app = Flask(__name__)
-app.config.update(LEASELIB_URL="memory://", SQLALCHEMY_DATABASE_URI="sqlite:///shop.db")
+app.config.update(LEASELIB_URL="memory://", LEASELIB_CATCH_UP=0, SQLALCHEMY_DATABASE_URI="sqlite:///shop.db")
 app.config["SQLALCHEMY_ENGINE_OPTIONS"] = {"pool_size": 2, "max_overflow": int(sys.argv[1])}
 scheduler = Jobs(app)
 SQLAlchemy(app)
+app.teardown_appcontext(lambda error: 1 / 0)  # Such a function may expect what only a request sets up.
 for name in "abc": scheduler.every(60, name=name)(lambda: None)
 import werkzeug.serving
 werkzeug.serving.run_simple = lambda *arguments, **options: None
@@ -132,3 +133,26 @@ def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     django_log = check_pool(tmp_path, {"min_size": size}, THREE_JOBS, ["django_server.py"])
     flask_log = Project(tmp_path).run("flask_server.py", str(size - 2))
     assert ["has 3 connections, and 3 jobs" in log for log in (django_log, flask_log)] == [is_reported] * 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("change", "is_reported"),
+    [
+        ("", True),
+        ("DATABASES['default']['OPTIONS'] = {'transaction_mode': 'IMMEDIATE'}", False),
+        ("SILENCED_SYSTEM_CHECKS = ['leaselib.W002']", False),
+    ],
+)
+def test_server_logs_a_shared_sqlite_file_on_which_transactions_can_fail(tmp_path, change, is_reported):
+    project = Project(tmp_path)
+    project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    settings = (
+        "INSTALLED_APPS = ['leaselib.integrations.django']",
+        "DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': 'shop.db'}}",
+        "LEASELIB = {'DATABASE': 'default'}",
+        change,
+    )
+    project.write("settings.py", "\n".join(settings))
+    project.write("server.py", FIRST_REQUEST)
+    assert ("database is locked" in project.run("server.py")) is is_reported
