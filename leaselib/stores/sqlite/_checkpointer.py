@@ -16,8 +16,9 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import Literal, get_args
 
 from leaselib.stores.sqlite import _pins, _schema
 from leaselib.stores.sqlite._errors import is_locked
@@ -25,12 +26,15 @@ from leaselib.stores.sqlite._locking import now_s
 
 INTERVAL_S = 1.0
 
+Occasion = Literal["read", "write", "claim"]
+"""What a transaction does. Each has its own interval, so that a poll cannot use up the turn of a claim."""
+
 
 class Checkpointer:
     """Checkpoint between the transactions of one connection, without waiting for readers or writers.
 
     Attributes:
-        due_s: From when to call `run` again, after a write (True) and after a read (False).
+        due_s: From when to surround a transaction with `prepare` and `run` again.
     """
 
     def __init__(
@@ -40,29 +44,44 @@ class Checkpointer:
         pins: list[_pins.Pin],
         connect_again: Callable[[], sqlite3.Connection | None],
     ) -> None:
-        self.due_s = {True: 0.0, False: 0.0}
+        self.due_s: dict[Occasion, float] = dict.fromkeys(get_args(Occasion), 0.0)
         self._db = db
         self._wal_path = wal_path
         self._pins = pins
         self._connect_again = connect_again
         self._second_db: sqlite3.Connection | None = None
         self._seen_version: object = None
+        self._was_empty = False
 
-    def run(self, *, after_write: bool) -> None:
+    def prepare(self) -> None:
+        """Note whether the log is empty, and if so, make the next transaction read the file again.
+
+        In WAL mode, SQLite does not notice a backup that is copied over the file, and would write old pages into it.
+        """
+        with suppress(OSError):  # The transaction deals with a deleted file.
+            self._was_empty = not self._wal_path.stat().st_size
+        if self._was_empty:
+            self._db.execute("PRAGMA shrink_memory")
+
+    def run(self, occasion: Occasion) -> None:
         """Move new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
 
-        After a read, wait until the application has paused. Its deferred transactions fail if they meet a write lock.
+        The application's deferred transactions fail if they meet our write lock, so wait until it has paused. Only a
+        claim does not wait, because its job may be a backup.
         """
         try:
-            version = self._db.execute("PRAGMA data_version").fetchall()
-            has_paused, self._seen_version = version == self._seen_version, version
-            if (after_write or has_paused) and self._wal_path.stat().st_size and _schema.has_foreign_tables(self._db):
+            if occasion == "read":
+                version = self._db.execute("PRAGMA data_version").fetchall()
+                is_wanted, self._seen_version = version == self._seen_version, version
+            else:
+                is_wanted = occasion == "claim" or self._was_empty
+            if is_wanted and self._wal_path.stat().st_size and _schema.has_foreign_tables(self._db):
                 self._checkpoint()
         except (sqlite3.Error, OSError) as error:
             if is_locked(error):
                 return  # Try again after the next transaction.
             self.close()  # If the cause remains, such as a full disk, the store's own writes report it.
-        self.due_s[after_write] = now_s() + INTERVAL_S
+        self.due_s[occasion] = now_s() + INTERVAL_S
 
     def close(self) -> None:
         """Close the second connection, if there is one."""

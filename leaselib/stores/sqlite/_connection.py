@@ -10,11 +10,13 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
+from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import READ_REQUESTS, AnyRequest, Ping, RawResponse
 from leaselib._util import clock
 from leaselib.errors import StoreError
 from leaselib.stores._reindex import IndexedJob
 from leaselib.stores.sqlite import _locking, _reindex
+from leaselib.stores.sqlite._checkpointer import Occasion
 from leaselib.stores.sqlite._config import SQLiteConfig
 from leaselib.stores.sqlite._errors import is_full, is_locked, needs_reopening, store_error
 from leaselib.stores.sqlite._file import DatabaseFile
@@ -43,10 +45,11 @@ class SQLiteConnection:
         responses: Responses = []
         try:
             if all(is_read(request) for request in requests):
-                return self._transact(partial(self._execute_requests, requests, None), deadline_s, write=False)
+                return self._transact(partial(self._execute_requests, requests, None), deadline_s, "read")
+            occasion: Occasion = "claim" if ClaimRequest in map(type, requests) else "write"
             while remaining := requests[len(responses) :]:
                 responses += self._write(
-                    partial(self._execute_requests, remaining, MAX_WRITE_TRANSACTION_S), deadline_s
+                    partial(self._execute_requests, remaining, MAX_WRITE_TRANSACTION_S), deadline_s, occasion
                 )
         except Exception as error:  # noqa: BLE001 - A Connection returns its errors.
             unanswered = len(requests) - len(responses)
@@ -59,7 +62,7 @@ class SQLiteConnection:
         while True:
             work = partial(_reindex.reindex_batch, namespace=self._config.namespace, after_id=last_id)
             try:
-                jobs, last_id = self._write(work, now_s() + min(timeout, threading.TIMEOUT_MAX))
+                jobs, last_id = self._write(work, now_s() + min(timeout, threading.TIMEOUT_MAX), "write")
             except (sqlite3.Error, OSError) as error:
                 raise store_error(error, self._config.path) from error
             if not jobs:
@@ -71,24 +74,30 @@ class SQLiteConnection:
         with self._handle.lock:
             self._handle.close()
 
-    def _write(self, work: Callable[[sqlite3.Connection], T], deadline_s: float) -> T:
-        return self._write_gate.run(partial(self._transact, work, deadline_s, write=True), deadline_s)
+    def _write(self, work: Callable[[sqlite3.Connection], T], deadline_s: float, occasion: Occasion) -> T:
+        return self._write_gate.run(partial(self._transact, work, deadline_s, occasion), deadline_s)
 
-    def _transact(self, work: Callable[[sqlite3.Connection], T], deadline_s: float, *, write: bool) -> T:
+    def _transact(self, work: Callable[[sqlite3.Connection], T], deadline_s: float, occasion: Occasion) -> T:
         """Open the file and call `work` in one transaction, retrying while the database is locked."""
         started_s = now_s()
         try:
-            return self._try_transaction(work, write=write, use_advisory_lock=write)
+            return self._try_transaction(work, occasion, use_advisory_lock=occasion != "read")
         except sqlite3.Error as error:
             if not (is_locked(error) or needs_reopening(error)):
                 raise
         # The advisory lock goes to an arbitrary process. Retries bypass it, which favors the longest waiter.
-        retry = partial(self._try_transaction, work, write=write, use_advisory_lock=False)
+        retry = partial(self._try_transaction, work, occasion, use_advisory_lock=False)
         return _locking.retry_while_locked(retry, waiting_since_s=started_s, deadline_s=deadline_s)
 
-    def _try_transaction(self, work: Callable[[sqlite3.Connection], T], *, write: bool, use_advisory_lock: bool) -> T:
+    def _try_transaction(
+        self, work: Callable[[sqlite3.Connection], T], occasion: Occasion, *, use_advisory_lock: bool
+    ) -> T:
+        write = occasion != "read"
         with self._handle.lock:
             try:
+                checkpointer = self._handle.open().checkpointer
+                if is_due := now_s() >= checkpointer.due_s[occasion]:
+                    checkpointer.prepare()
                 file = self._begin(write=write, use_advisory_lock=use_advisory_lock)
                 started_s = now_s()
                 changes_before = file.db.total_changes
@@ -96,8 +105,8 @@ class SQLiteConnection:
                 file.db.execute("COMMIT")
                 if write:
                     self._end_write(file, now_s() - started_s, has_changes=file.db.total_changes != changes_before)
-                if started_s >= file.checkpointer.due_s[write] and not self._config.read_only:
-                    file.checkpointer.run(after_write=write)
+                if is_due and not self._config.read_only:
+                    file.checkpointer.run(occasion)
             except BaseException as error:
                 self._recover(error)
                 raise
@@ -107,8 +116,6 @@ class SQLiteConnection:
         """Begin a transaction. If the file was deleted or replaced, switch to the one that is now at the path."""
         while True:
             file = self._handle.open()
-            if now_s() >= file.checkpointer.due_s[write]:
-                file.drop_cached_pages()
             if use_advisory_lock:
                 _locking.acquire_advisory_lock(file.wal_fd)
             file.db.execute("BEGIN IMMEDIATE" if write else "BEGIN")

@@ -52,13 +52,6 @@ class DatabaseFile:
         """Return whether the path still refers to this file."""
         return _identify(path) == self.file_id
 
-    def drop_cached_pages(self) -> None:
-        """Make the next transaction read the file again.
-
-        In WAL mode, SQLite does not notice a backup that is copied over the file, and would write old pages into it.
-        """
-        self.db.execute("PRAGMA shrink_memory")
-
     def remove_side_files(self) -> None:
         """Delete the -wal and -shm files of a replaced database. The caller must close it afterwards.
 

@@ -11,6 +11,7 @@ import psutil
 import pytest
 
 from leaselib import Every, SQLiteStore, StoreError
+from leaselib._model.requests import PutEntry
 from leaselib._process import fork_guard
 from leaselib.stores.sqlite import _checkpointer, _handle
 from tests.support.sqlite_files import check_integrity, claim, forked, pooled_file, slot
@@ -49,7 +50,7 @@ def checkpoints(store, shop):
                     seen.append("writers excluded")
 
     file = pooled_file(store)
-    file.checkpointer.due_s = {True: 0, False: 0}
+    file.checkpointer.due_s = dict.fromkeys(file.checkpointer.due_s, 0)
     file.db.set_trace_callback(observe)
     return seen
 
@@ -122,11 +123,23 @@ def poll_twice(store):
     store.jobs()
 
 
-def test_polls_leave_the_write_lock_to_a_busy_application(store, shop, checkpoints):
+def report_presence(store):
+    store.send_request(PutEntry("reports", "instance", "alive"))
+
+
+@pytest.mark.parametrize("operation", [SQLiteStore.jobs, report_presence])
+def test_idle_instance_leaves_the_write_lock_to_a_busy_application(store, shop, checkpoints, operation):
     for _ in range(5):
         order(shop)
-        store.jobs()
+        operation(store)
     assert checkpoints == []
+
+
+def test_our_own_writes_leave_the_log_of_a_quiet_application_empty(store, path, checkpoints, monkeypatch):
+    monkeypatch.setattr(_checkpointer, "INTERVAL_S", 3600)
+    claim(store, "job", slot(0), "token")
+    assert store.finish("job", slot(0), "token", "success")
+    assert path.with_name(f"{path.name}-wal").stat().st_size == 0
 
 
 @pytest.mark.parametrize("operation", [poll_twice, lambda store: claim(store, "job", slot(0), "token")])
