@@ -11,6 +11,7 @@ import sqlalchemy
 
 from leaselib import ConfigurationError, Every, StoreError
 from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
+from tests.support import stored_runs
 from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of
 
@@ -129,3 +130,11 @@ def test_new_schedule_records_the_lost_slots_in_the_transaction(store, connect):
     store.put_job("job", "send", Every(86_399), connection=connection)
     connection.commit()
     assert metadata_of(store)["lost"][0][0] == due_ms
+
+
+def test_deletion_in_a_transaction_names_the_missing_work(store, connect, caplog):
+    store.put_job("job", "send", Every(0.001))
+    for status in ("failed", "failed", "success"):
+        stored_runs.run(store, "job", status)
+    assert store.delete_job("job", connection=connect())
+    assert caplog.messages[-1].count("(failed)") == 2
