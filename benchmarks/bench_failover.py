@@ -17,11 +17,11 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from common import require_packages, store_url
+from common import PROJECT, require_packages, store_url
 from failover_programs import FASTEST_STOP_TIMEOUT_S, JOBS, LIBRARIES, STEP_S, record
 from failover_results import FAULTS, Case, Journal, Results, fault_tables
 
@@ -36,14 +36,23 @@ STAGGER_S = 6
 STAGGER_HELP = "Start a failover trial every this many seconds."
 TIMEOUT_S = 300
 JOURNALS_HELP = "Keep the journals and logs of failover trials in this folder, and reuse the finished trials in it."
+Instance = list[subprocess.Popen[bytes]]
+
+
+def kill(processes: Instance) -> None:
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.kill()  # It may not have created its group yet.
+        process.wait()
 
 
 class Trial:
-    """Two instances of one library, which suffer one fault."""
+    """The instances of one library, which suffer one fault."""
 
-    def __init__(self, case: Case, folder: Path, url: str) -> None:
-        self.case, self.folder, self.url = case, folder, url
-        self.instances: dict[str, list[subprocess.Popen[bytes]]] = {}
+    def __init__(self, case: Case, folder: Path, url: str, source: Path = PROJECT) -> None:
+        self.case, self.folder, self.url, self.source = case, folder, url, source
+        self.instances: dict[str, Instance] = {}
 
     def wait_for(self, what: str, condition: Callable[[Journal], object], interval_s: float = 0.25) -> None:
         deadline = time.monotonic() + TIMEOUT_S
@@ -58,7 +67,9 @@ class Trial:
     def start(self, name: str) -> None:
         environment = {
             **os.environ,
-            "PYTHONPATH": os.pathsep.join([str(HERE), str(HERE.parent)]),
+            "PYTHONPATH": os.pathsep.join([str(HERE), str(self.source)]),
+            "TZ": "UTC",
+            "FAILOVER_FAULT": self.case.fault,
             "FAILOVER_URL": self.url,
             "FAILOVER_INSTANCE": name,
             "FAILOVER_SETTINGS": self.case.settings,
@@ -71,27 +82,19 @@ class Trial:
                 self.instances.setdefault(name, []).append(subprocess.Popen([sys.executable, "-c", code], **options))
         self.wait_for(f"instance {name} started", lambda journal: len(journal.times("ready")) > starts)
 
-    def terminate(self, name: str) -> None:
-        """Send SIGTERM, and wait until the instance has exited or the grace period is over."""
+    def stop(self, processes: Instance) -> None:
+        """Send SIGTERM, and SIGKILL when the instance has exited or the grace period is over."""
         # procrastinate cannot end a plain function, so a short grace period stands in for its stop timeout.
         is_short = (self.case.library, self.case.settings) == ("procrastinate", "fastest")
         deadline = time.monotonic() + (FASTEST_STOP_TIMEOUT_S if is_short else GRACE_PERIOD_S)
-        processes = self.instances[name]
         for process in processes:
             process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             for process in processes:
                 process.wait(deadline - time.monotonic())
+        kill(processes)
 
-    def kill(self, name: str) -> None:
-        for process in self.instances.pop(name):
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.kill()  # It may not have created its group yet.
-            process.wait()
-
-    def restart(self, name: str) -> None:
-        self.kill(name)
+    def start_again(self, name: str) -> None:
         time.sleep(RESTART_DELAY_S)
         self.start(name)
 
@@ -110,28 +113,31 @@ class Trial:
         record("load", os.getloadavg()[0], self.folder)
         record("fault", folder=self.folder)
         if self.case.fault == "kill":
-            self.kill("a")
+            kill(self.instances.pop("a"))
         elif self.case.fault == "restart":
-            self.restart("a")
+            kill(self.instances.pop("a"))
+            self.start_again("a")
         elif self.case.fault == "replace":
-            self.terminate("a")
-            self.kill("a")
+            self.stop(self.instances.pop("a"))
         else:
             for name in ("a", "b"):
-                self.terminate(name)
-                self.restart(name)
+                self.stop(self.instances.pop(name))
+                self.start_again(name)
         self.wait_for("the jobs ended", lambda journal: journal.is_decided(time.time()), interval_s=1)
         record("load", os.getloadavg()[0], self.folder)
         record("end", folder=self.folder)
 
     def close(self) -> None:
         for name in list(self.instances):
-            self.kill(name)
+            kill(self.instances.pop(name))
 
 
-def run_trial(case: Case, folder: Path, phase_s: float) -> None:
+TrialFactory = Callable[[Case, Path, str], Trial]
+
+
+def run_trial(create: TrialFactory, case: Case, folder: Path, phase_s: float) -> None:
     try:
-        with store_url(LIBRARIES[case.library].store) as url, contextlib.closing(Trial(case, folder, url)) as trial:
+        with store_url(LIBRARIES[case.library].store) as url, contextlib.closing(create(case, folder, url)) as trial:
             trial.run(phase_s)
     except Exception as error:
         print(f"Failed {folder.name}: {error}", file=sys.stderr)  # The other trials continue.
@@ -156,14 +162,9 @@ def load(rounds: int, journals: Path, cases: Iterable[Case]) -> Results:
 
 
 def compare(
-    rounds: int,
-    journals: Path | None,
-    libraries: Iterable[str] = LIBRARIES,
-    faults: Iterable[str] = FAULTS,
-    stagger_s: float = STAGGER_S,
+    rounds: int, journals: Path | None, cases: Sequence[Case], stagger_s: float, create: TrialFactory = Trial
 ) -> Results:
     """Run each case once per round. Starting a process takes most of a trial's CPU time, so stagger the trials."""
-    cases = all_cases(libraries, faults)
     with tempfile.TemporaryDirectory() as temporary:
         journals = journals or Path(temporary)
         with ThreadPoolExecutor(len(cases) * rounds) as pool:
@@ -173,7 +174,7 @@ def compare(
                     if not Journal(folder).times("end"):
                         shutil.rmtree(folder, ignore_errors=True)
                         folder.mkdir(parents=True)
-                        pool.submit(run_trial, case, folder, PHASE_SPREAD_S * index / rounds)
+                        pool.submit(run_trial, create, case, folder, PHASE_SPREAD_S * index / rounds)
                         time.sleep(stagger_s)
         return load(rounds, journals, cases)
 
@@ -189,7 +190,8 @@ def main() -> None:
     if options.rounds < 1:
         parser.error(f"--rounds must be at least 1, not {options.rounds}.")
     require_packages(package for name in options.libraries for package in LIBRARIES[name].packages)
-    print(fault_tables(compare(options.rounds, options.journals, options.libraries, options.faults, options.stagger)))
+    cases = all_cases(options.libraries, options.faults)
+    print(fault_tables(compare(options.rounds, options.journals, cases, options.stagger)))
 
 
 if __name__ == "__main__":

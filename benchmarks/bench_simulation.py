@@ -8,14 +8,11 @@ from __future__ import annotations
 import argparse
 import subprocess
 import sys
-import tempfile
 from functools import partial
 from pathlib import Path
 
-from common import markdown_table, medians, number
+from common import PROJECT, markdown_table, medians, number, release_source
 
-PROJECT = Path(__file__).parents[1]
-BASELINE = "3eda18c0"
 NIGHTLY = ["0 4 * * *"]
 TEN_JOBS = [f"0 {hour} * * *" for hour in range(1, 8)] + [f"{minute} * * * *" for minute in (0, 15, 30)]
 # The schedules, and the numbers of handlers for stored jobs, instances and days.
@@ -52,12 +49,9 @@ def measure(folder: Path, workload: tuple[list[str], int, int, int]) -> dict[str
 
 def simulation_table(rounds: int) -> str:
     """Run each workload with both versions, and check that they call the handlers equally often."""
-    sys.path.append(str(PROJECT))
-    from tests.support.releases import extract_release
-
     rows = []
-    with tempfile.TemporaryDirectory() as temporary:
-        folders = {"0.6.0": extract_release(BASELINE, Path(temporary)), "current": PROJECT}
+    with release_source("0.6.0") as baseline:
+        folders = {"0.6.0": baseline, "current": PROJECT}
         for name, workload in WORKLOADS.items():
             old, new = medians(
                 {key: partial(measure, path, workload) for key, path in folders.items()}, rounds

@@ -18,6 +18,9 @@ from typing import TypeVar
 
 from leaselib._model.records import ClaimRequest
 
+PROJECT = Path(__file__).resolve().parents[1]
+RELEASES = {"0.6.0": "3eda18c0", "0.7.0": "ee698593"}
+PREVIOUS_VERSION = "0.7.0"
 STORES = {"memory": "Memory", "sqlite": "SQLite", "redis": "Redis", "postgres": "PostgreSQL"}
 
 Key = TypeVar("Key")
@@ -26,7 +29,7 @@ Key = TypeVar("Key")
 @contextlib.contextmanager
 def store_url(kind: str, url: str | None = None) -> Iterator[str]:
     """Yield `url` if given, or the URL of a temporary store. SQLite and PostgreSQL flush every commit."""
-    sys.path.append(str(Path(__file__).parents[1]))
+    sys.path.append(str(PROJECT))
     with contextlib.ExitStack() as stack:
         if url is None and kind == "sqlite":
             url = f"sqlite:///{stack.enter_context(tempfile.TemporaryDirectory())}/bench.db"
@@ -39,6 +42,16 @@ def store_url(kind: str, url: str | None = None) -> Iterator[str]:
 
             url = stack.enter_context(postgres_server(options={"fsync": "on"})).url()
         yield url or "memory://"
+
+
+@contextlib.contextmanager
+def release_source(release: str) -> Iterator[Path]:
+    """Yield a folder with the `leaselib` package of an earlier release. This needs a full Git clone."""
+    sys.path.append(str(PROJECT))
+    from tests.support.releases import extract_release
+
+    with tempfile.TemporaryDirectory() as folder:
+        yield extract_release(RELEASES[release], Path(folder))
 
 
 def claim(job: str, slot_ms: int, token: str) -> ClaimRequest:

@@ -1,4 +1,4 @@
-"""The setup of each library that bench_failover.py compares. Each program is one process of an instance.
+"""The setup of each library that the failover benchmarks compare. Each program is one process of an instance.
 
 The programs run in their trial's folder. They read the store's URL, the instance's name and the name of the settings
 from the environment, and write the work that they do to the trial's journal.
@@ -6,6 +6,7 @@ from the environment, and write the work that they do to the trial's journal.
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import math
 import os
@@ -13,10 +14,12 @@ import signal
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
 URL, INSTANCE, SETTINGS = (os.environ.get(f"FAILOVER_{key}", "") for key in ("URL", "INSTANCE", "SETTINGS"))
+ROLLING = os.environ.get("FAILOVER_FAULT") == "rolling"
 FASTEST = SETTINGS == "fastest"
 TUNED = SETTINGS == "tuned" or FASTEST
 TICK_S = 5
@@ -32,6 +35,8 @@ TUNED_POLL_S = 0.5 if FASTEST else 2
 class Job(NamedTuple):
     steps: int
     has_checkpoints: bool
+    due_s: int = 5
+    """The time from the start of the trial to the job's slot."""
 
 
 JOBS = {
@@ -40,6 +45,10 @@ JOBS = {
     "short_checkpoints": Job(20, True),
     "long_checkpoints": Job(45, True),
 }
+ROLLING_JOBS = {f"rolling_{index}": Job(steps, False, 15 + 2 * index) for index, steps in enumerate((90, 45) * 4)}
+ALL_JOBS = JOBS | ROLLING_JOBS
+WORKERS = 10
+"""Enough for one instance to run all jobs of a rolling deploy."""
 
 
 def record(event: str, value: float = 0, folder: Path = Path()) -> None:
@@ -64,7 +73,7 @@ def step(job: str, number: int) -> None:
 
 def work(job: str, check: Callable[[], None] = lambda: None) -> None:
     """Run a job without a library's help. A file stands in for a checkpoint in the application's database."""
-    steps, has_checkpoints = JOBS[job]
+    steps, has_checkpoints, _ = ALL_JOBS[job]
     checkpoint, draft = Path(job), Path(f"{job}.{os.getpid()}")
     for number in range(int(checkpoint.read_text()) if checkpoint.exists() else 0, steps):
         step(job, number)
@@ -106,10 +115,11 @@ def leaselib_scheduler() -> Any:
         else:
             work(job)
 
-    daily = time.strftime("%S %M %H * * *", after_trial_start(5))
-    scheduler = Scheduler(URL, **({"lease": TUNED_DETECTION_S, "stop_timeout": STOP_TIMEOUT_S} if TUNED else {}))
+    tuning = {"lease": TUNED_DETECTION_S, "stop_timeout": STOP_TIMEOUT_S} if TUNED else {}
+    scheduler = Scheduler(URL, max_workers=WORKERS if ROLLING else None, **tuning)
     scheduler.every(TICK_S, name="tick")(lambda ctx: record("tick", ctx.slot.timestamp()))
-    for name, job in JOBS.items():
+    for name, job in (ROLLING_JOBS if ROLLING else JOBS).items():
+        daily = time.strftime("%S %M %H * * *", after_trial_start(job.due_s))
         handler = with_checkpoints if job.has_checkpoints else plain
         scheduler.cron(daily, tz="UTC", name=name)(functools.partial(handler, job=name))
     record("ready")
@@ -193,12 +203,17 @@ def procrastinate() -> None:
     app.periodic(cron=f"* * * * * */{TICK_S}")(app.task(name="tick")(lambda timestamp: record("tick", timestamp)))
 
     @app.task(name="work", pass_context=True, retry=True)
-    def abortable_work(context: Any, job: str) -> None:
+    def abortable_work(context: Any, job: str, timestamp: int = 0) -> None:
         def check() -> None:
             if context.should_abort():
                 raise JobAborted
 
         work(job, check)
+
+    if ROLLING:
+        for name, each in ROLLING_JOBS.items():
+            daily = time.strftime("%M %H * * * %S", after_trial_start(each.due_s))
+            app.periodic(cron=daily, periodic_id=name, task_kwargs={"job": name})(abortable_work)
 
     # Put the fault midway between two runs of this task, so that the time of day does not decide a trial.
     every_ten_minutes = f"{after_trial_start(6 * 60).tm_min % 10}-59/10 * * * *"
@@ -213,15 +228,23 @@ def procrastinate() -> None:
     if jobs := jobs_to_enqueue():
         with app.open():
             app.schema_manager.apply_schema()
-            for job in jobs:
-                abortable_work.defer(job=job)
+            if not ROLLING:
+                for job in jobs:
+                    abortable_work.defer(job=job)
     record("ready")
     tuning = {
         "update_heartbeat_interval": TUNED_POLL_S,
         "fetch_job_polling_interval": TUNED_POLL_S,
         "shutdown_graceful_timeout": 0,
     }
-    app.run_worker(concurrency=10, **({} if SETTINGS == "defaults" else tuning))
+
+    async def run_worker() -> None:
+        # Plain functions run on the loop's default executor, which has only six threads on two cores.
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(WORKERS))
+        async with app.open_async():
+            await app.run_worker_async(concurrency=WORKERS, **({} if SETTINGS == "defaults" else tuning))
+
+    asyncio.run(run_worker())
 
 
 def dbos() -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import itertools
 import math
 import statistics
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from common import markdown_table
-from failover_programs import JOBS, LIBRARIES, STEP_S, TICK_S
+from failover_programs import ALL_JOBS, JOBS, LIBRARIES, ROLLING_JOBS, STEP_S, TICK_S
 
 FAULTS = {
     "kill": "Killed, no restart",
@@ -51,18 +51,23 @@ class Journal:
         return [value for _, name, value in self._events if name == event]
 
     def is_complete(self, job: str) -> bool:
-        return len(set(self.values(job))) == JOBS[job].steps
+        return len(set(self.values(job))) == ALL_JOBS[job].steps
 
-    def is_decided(self, now: float) -> bool:
+    def is_decided(self, now: float, jobs: Iterable[str] = JOBS) -> bool:
         """Return whether each job has either finished and is not running again, or has failed to resume in time."""
-        return all(now - self.times(job)[-1] > (TICK_S if self.is_complete(job) else MAX_PAUSE_S) for job in JOBS)
+        return all(now - self.times(job)[-1] > (TICK_S if self.is_complete(job) else MAX_PAUSE_S) for job in jobs)
 
     def delay_s(self, job: str) -> float:
         """Return how much later than without a fault the job first finished, or infinity if it did not resume."""
         if not self.is_complete(job):
             return math.inf
-        times, last_step = self.times(job), JOBS[job].steps - 1
+        times, last_step = self.times(job), ALL_JOBS[job].steps - 1
         return max(0, times[self.values(job).index(last_step)] - times[0] - last_step * STEP_S)
+
+    def cut_offs(self, job: str) -> int:
+        """Count the calls of a plain job that made its first step but not its last."""
+        steps = self.values(job)
+        return steps.count(0) - steps.count(ALL_JOBS[job].steps - 1)
 
     def ran_twice_at_once(self, job: str) -> bool:
         """Return whether two steps overlapped. One copy of a job cannot finish them less than a step apart."""
@@ -128,8 +133,32 @@ def fault_tables(results: Results, *, brief: bool = False) -> str:
     for fault, title in FAULTS.items():
         if rows := [_row(case, trials, brief=brief) for case, trials in shown.items() if case.fault == fault]:
             sections += [f"### {title}", markdown_table(heads, rows)]
+    return "\n\n".join([*sections, _load_note(results)])
+
+
+def _rolling_cells(trials: Sequence[Journal], jobs: Sequence[str]) -> list[str]:
+    runs = list(itertools.product(trials, jobs))
+    delays = [trial.delay_s(job) for trial, job in runs if trial.cut_offs(job)]
+    twice = [trial for trial, job in runs if trial.cut_offs(job) > 1]
+    return [
+        f"{len(delays)} of {len(runs)}",
+        f"{len(twice)}, in {len(set(twice))} of {len(trials)} deploys" if twice else "0",
+        str(sum(not trial.is_complete(job) for trial, job in runs)),
+        str(sum(trial.ran_twice_at_once(job) for trial, job in runs)),
+        _median(delays, " s") if delays else "",
+    ]
+
+
+def rolling_table(results: Results) -> str:
+    """Format a table that counts what rolling deploys did to the runs of each length."""
+    heads = ["Job", "Setup", "Runs cut off", "Twice or more", "Never finished", "Two at once", "Delay if cut off"]
+    rows = []
+    for steps in sorted({job.steps for job in ROLLING_JOBS.values()}):
+        jobs = [name for name, job in ROLLING_JOBS.items() if job.steps == steps]
+        rows += [[f"{steps * STEP_S} s", case.label, *_rolling_cells(trials, jobs)] for case, trials in results.items()]
+    return f"{markdown_table(heads, rows, text_columns=2)}\n\n{_load_note(results)}"
+
+
+def _load_note(results: Results) -> str:
     loads = [load for trials in results.values() for trial in trials for load in trial.values("load")]
-    sections.append(
-        f"The load average during the trials was {statistics.mean(loads):.1f}, and at most {max(loads):.1f}."
-    )
-    return "\n\n".join(sections)
+    return f"The load average during the trials was {statistics.mean(loads):.1f}, and at most {max(loads):.1f}."

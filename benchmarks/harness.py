@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from common import store_url
+from common import PROJECT, store_url
 from libraries import BACKLOGS, LIBRARIES, RUNS_FILE, SCHEDULED_JOB, Program
 
 HERE = Path(__file__).parent
@@ -61,10 +61,12 @@ def cpu_s(leaders: list[int]) -> float:
 
 
 @contextlib.contextmanager
-def running(programs: tuple[Program, ...], kind: str, url: str, jobs: int, runs: Path) -> Iterator[list[int]]:
+def running(
+    programs: tuple[Program, ...], kind: str, url: str, jobs: int, runs: Path, source: Path = PROJECT
+) -> Iterator[list[int]]:
     """Run one instance of a library, and yield the ids of its processes. Each is a session leader."""
     code = "import libraries; libraries.main()"
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(HERE), str(HERE.parent)]), RUNS_FILE: str(runs)}
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(HERE), str(source)]), RUNS_FILE: str(runs)}
     runs.touch()
     processes = []
     try:
@@ -144,8 +146,9 @@ def measure(
     drain: bool = False,
     instances: int = 1,
     server_cpu_s: Callable[[], float] = lambda: 0.0,
+    source: Path = PROJECT,
 ) -> Figures:
-    """Run a library with `due` jobs due every second, and return its figures.
+    """Run a library with `due` jobs due every second, and return its figures. Import leaselib from `source`.
 
     With `drain`, the warm-up lasts until the instances keep up. If they never do, the delay is infinite, and the
     runs that were due before the measurement still do not count as throughput.
@@ -156,7 +159,7 @@ def measure(
         files = [Path(folder, f"runs{number}") for number in range(instances)]
         leaders = []
         for runs in files:
-            leaders += stack.enter_context(running(LIBRARIES[name].programs, kind, url, due, runs))
+            leaders += stack.enter_context(running(LIBRARIES[name].programs, kind, url, due, runs, source))
             if runs is files[0]:  # The first instance creates the schema.
                 wait_until(lambda: files[0].stat().st_size, runs)
         for runs in files:
@@ -183,11 +186,11 @@ def measure(
     }
 
 
-def throughput(name: str, kind: str, server: str, seconds: float) -> float:
+def throughput(name: str, kind: str, server: str, seconds: float, source: Path = PROJECT) -> float:
     """Measure the runs per second when more jobs are due than can run."""
     library = LIBRARIES[name]
     jobs = library.saturating_jobs[kind]
-    runs = measure(name, kind, server, jobs, seconds, warm_up=library.warm_up_s)["runs"]
+    runs = measure(name, kind, server, jobs, seconds, warm_up=library.warm_up_s, source=source)["runs"]
     if runs > 0.95 * jobs:
         print(f"{kind}, {name}: {jobs:,} jobs are too few. Raise saturating_jobs in libraries.py.", file=sys.stderr)
     return runs

@@ -1,7 +1,7 @@
 """Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
 
-    python benchmarks/publish.py [failover] [idle] [scheduled] [one-offs] [instances] [repair] [storage] [import]
-                                 [simulation]
+    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [instances] [repair]
+                                 [storage] [import] [simulation]
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import bench_failover
+import bench_rolling
 import peers
 from bench_import import import_table
 from bench_repair import repair_table
@@ -28,7 +29,7 @@ from bench_storage import storage_table
 from bench_ten_jobs import idle_table
 from common import STORES, number, require_packages, store_url, versions
 from failover_chart import TITLE, failover_chart
-from failover_results import Results, fault_tables
+from failover_results import Results, fault_tables, rolling_table
 from libraries import LIBRARIES
 
 HERE = Path(__file__).parent
@@ -69,7 +70,13 @@ def headline(results: peers.Results) -> str:
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
-    return render_failover(bench_failover.compare(options.rounds, options.journals, stagger_s=options.stagger))
+    cases, stagger_s = bench_failover.all_cases(), options.stagger or bench_failover.STAGGER_S
+    return render_failover(bench_failover.compare(options.rounds, options.journals, cases, stagger_s))
+
+
+def rolling(servers: Servers, options: argparse.Namespace) -> str:
+    stagger_s = options.stagger or bench_rolling.STAGGER_S
+    return rolling_table(bench_rolling.compare(max(options.rounds, bench_rolling.ROUNDS), options.journals, stagger_s))
 
 
 def render_failover(results: Results) -> str:
@@ -88,6 +95,7 @@ def scheduled(servers: Servers, options: argparse.Namespace) -> str:
 
 PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
     "failover": failover,
+    "rolling": rolling,
     "idle": lambda servers, options: idle_table(),
     "scheduled": scheduled,
     "one-offs": lambda servers, options: peers.one_off_table(
@@ -108,7 +116,7 @@ def main() -> None:
     parser.add_argument("parts", nargs="*", default=list(PARTS))
     parser.add_argument("--rounds", type=int, default=MIN_ROUNDS)
     parser.add_argument("--journals", type=Path, help=bench_failover.JOURNALS_HELP)
-    parser.add_argument("--stagger", type=float, default=bench_failover.STAGGER_S, help=bench_failover.STAGGER_HELP)
+    parser.add_argument("--stagger", type=float, help=bench_failover.STAGGER_HELP)
     parser.add_argument(
         "--render", type=Path, metavar="JOURNALS", help="Only redraw the failover chart and tables from this folder."
     )
@@ -126,7 +134,8 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
         setup = versions(servers, *peers.PACKAGES, "dbos")
-        write_section("machine", textwrap.fill(f"The setup was: {setup}. {load}", 130))
+        if options.parts != ["rolling"]:  # That table states its own load.
+            write_section("machine", textwrap.fill(f"The setup was: {setup}. {load}", 130))
         for name in options.parts:
             began = time.monotonic()
             write_section(name, PARTS[name](servers, options))

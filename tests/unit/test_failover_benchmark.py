@@ -62,6 +62,28 @@ def test_tables_and_chart_agree(make_journal, calls, cell, label):
     assert label in importlib.import_module("failover_chart").failover_chart(results)
 
 
+@pytest.mark.parametrize(
+    ("calls", "cells"),
+    [
+        pytest.param({0: range(90)}, "0 of 4 | 0 | 0 | 0 | ", id="undisturbed"),
+        pytest.param({0: range(30), 60: range(90)}, "1 of 4 | 0 | 0 | 0 | 60 s", id="once"),
+        pytest.param(
+            {0: range(30), 60: range(30), 120: range(90)}, "1 of 4 | 1, in 1 of 1 deploys | 0 | 0 | 120 s", id="twice"
+        ),
+        pytest.param({0: range(30)}, "1 of 4 | 0 | 1 | 0 | >90 s", id="abandoned"),
+        pytest.param({0: range(30), 15: range(90)}, "1 of 4 | 0 | 0 | 1 | 15 s", id="duplicated and cut off"),
+        pytest.param({0: range(90), 15: range(90)}, "0 of 4 | 0 | 0 | 1 | ", id="both copies finish"),
+    ],
+)
+def test_rolling_table(make_journal, calls, cells):
+    results = importlib.import_module("failover_results")
+    jobs = {name: {0: range(job.steps)} for name, job in results.ROLLING_JOBS.items()} | {"rolling_0": calls}
+    journal = make_journal((0, "load", 1), *(step for name, each in jobs.items() for step in steps_of(name, each)))
+    table = results.rolling_table({results.Case("rolling", "leaselib", "defaults"): [journal]})
+    assert f"| 90 s | leaselib, defaults | {cells} |" in table
+    assert "| 45 s | leaselib, defaults | 0 of 4 | 0 | 0 | 0 |  |" in table
+
+
 def test_unfinished_trials_are_not_published(make_journal, tmp_path):
     benchmark = importlib.import_module("bench_failover")
     with pytest.raises(SystemExit, match=r"6 trials .* are unfinished"):

@@ -1,0 +1,87 @@
+"""Count how often a rolling deploy of three instances cuts a long job off twice, or leaves it unfinished.
+
+    python benchmarks/bench_rolling.py [--rounds 1] [--journals FOLDER]
+
+README.md describes the method. This needs a full Git clone, because it also measures the previous release.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import bench_failover
+from common import PREVIOUS_VERSION, PROJECT, release_source, require_packages
+from failover_programs import ROLLING_JOBS, record
+from failover_results import Case, Journal, Results, rolling_table
+
+CASES = [
+    Case("rolling", "leaselib", "defaults"),
+    Case("rolling", "leaselib", PREVIOUS_VERSION),
+    Case("rolling", "procrastinate", "cautious"),
+]
+OLD_INSTANCES = ("a", "b", "c")
+GAP_RANGE_S = (27, 33)
+"""The time between two replacements. Exactly 30 s would always meet the libraries' 30 s timeouts at the same point."""
+ROUNDS = 12
+STAGGER_S = 5.5
+
+
+class RollingTrial(bench_failover.Trial):
+    """Three instances of one library, which are replaced in random order."""
+
+    def run(self, phase_s: float) -> None:
+        (self.folder / "go").touch()
+        for name in OLD_INSTANCES:
+            self.start(name)
+        if any(map(Journal(self.folder).times, ROLLING_JOBS)):
+            raise RuntimeError("A job started before all instances. The machine is too busy: raise --stagger.")
+        self.wait_for("the jobs started", lambda journal: all(map(journal.times, ROLLING_JOBS)))
+        time.sleep(phase_s)
+        self.deploy(random.Random(phase_s))  # The setups of one round get the same order and gaps.
+        self.wait_for("the jobs ended", lambda journal: journal.is_decided(time.time(), ROLLING_JOBS), interval_s=2)
+        record("end", folder=self.folder)
+
+    def deploy(self, rng: random.Random) -> None:
+        """Start each replacement and then stop its old instance, without waiting for the previous one to exit."""
+        due, stops = time.monotonic(), []
+        with ThreadPoolExecutor(len(OLD_INSTANCES)) as pool:
+            for name in rng.sample(OLD_INSTANCES, len(OLD_INSTANCES)):
+                time.sleep(max(0, due - time.monotonic()))
+                self.start(f"new-{name}")
+                record("load", os.getloadavg()[0], self.folder)
+                record(f"stop-{name}", folder=self.folder)
+                stops.append(pool.submit(self.stop, self.instances.pop(name)))
+                due += rng.uniform(*GAP_RANGE_S)
+        for stop in stops:
+            stop.result()
+
+
+def compare(rounds: int, journals: Path | None, stagger_s: float) -> Results:
+    """Deploy each setup once per round."""
+    with release_source(PREVIOUS_VERSION) as previous:
+
+        def create(case: Case, folder: Path, url: str) -> RollingTrial:
+            return RollingTrial(case, folder, url, previous if case.settings == PREVIOUS_VERSION else PROJECT)
+
+        return bench_failover.compare(rounds, journals, CASES, stagger_s, create)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=ROUNDS)
+    parser.add_argument("--stagger", type=float, default=STAGGER_S, help=bench_failover.STAGGER_HELP)
+    parser.add_argument("--journals", type=Path, help=bench_failover.JOURNALS_HELP)
+    options = parser.parse_args()
+    if options.rounds < 1:
+        parser.error(f"--rounds must be at least 1, not {options.rounds}.")
+    require_packages(["procrastinate"])
+    print(rolling_table(compare(options.rounds, options.journals, options.stagger)))
+
+
+if __name__ == "__main__":
+    main()
