@@ -19,6 +19,7 @@ MAX_SENDING_MS = 120_000
 MAX_ENTRIES = 500
 MAX_JOBS = 50
 TIMEOUT_S = 2.0
+_SENT = "sent "
 
 
 class Alert(NamedTuple):
@@ -116,10 +117,10 @@ class Ledger:
         """End a reservation."""
         self._put(EntryKind.ALERTS, f"{key}/{self._token}", "")
 
-    def mark_sent(self, key: str) -> None:
-        """Begin the quiet period of a key."""
-        self._sent_ms[key] = self.now_ms()
-        self._put(EntryKind.ALERTS, key, "sent")
+    def mark_sent(self, key: str, began_ms: int) -> None:
+        """Begin the quiet period of a key when its call began. A problem that arose during the call is still unsent."""
+        self._sent_ms[key] = began_ms
+        self._put(EntryKind.ALERTS, key, f"{_SENT}{began_ms}")
 
     def save(self, key: str, alert: Alert) -> None:
         """Store an unsent alert, so that it outlasts this process."""
@@ -143,9 +144,8 @@ class Ledger:
             self._note_failure()
             return []
         self._offset_ms = now_ms - self._boot_ms()
-        self._sent_ms |= {
-            one.name: max(one.at_ms, self._sent_ms.get(one.name, 0)) for one in markers if one.text == "sent"
-        }
+        sent = skip_invalid(_decode_sent, (one for one in markers if one.text.startswith(_SENT)))
+        self._sent_ms |= {key: max(at_ms, self._sent_ms.get(key, 0)) for key, at_ms in sent}
         # If the store's clock was set back, times in its future would silence alerts until it had caught up.
         self._sent_ms = {key: at_ms for key, at_ms in self._sent_ms.items() if at_ms < now_ms + MAX_SENDING_MS}
         return [one.name for one in markers if one.text == "sending" and abs(now_ms - one.at_ms) < MAX_SENDING_MS]
@@ -173,6 +173,10 @@ class Ledger:
 def has_unsent_alerts(store: Store) -> bool:
     """Return whether an alert is waiting in the store. Its instance may have stopped, so each overdue scan asks."""
     return bool(store.send_request(ListEntries(EntryKind.UNSENT_ALERTS), TIMEOUT_S))
+
+
+def _decode_sent(entry: Entry) -> tuple[str, int]:
+    return entry.name, int(entry.text.removeprefix(_SENT))
 
 
 def _decode_unsent(entry: Entry) -> tuple[str, Alert]:

@@ -218,6 +218,8 @@ class Alerts:
             self._add(name, pending.function, shared)
         elif kind != "store_error":
             self._ledger.save(key, pending.alert)
+            if not self._ledger.is_shared and not self._is_closing:
+                pending.save_ms = self._boot_ms() + FIRST_RETRY_MS
 
     def _consider(self, key: str) -> None:
         """Send an alert, postpone it or drop it."""
@@ -245,6 +247,7 @@ class Alerts:
 
     def _send(self, key: str, subject: str, text: str) -> None:
         pending = self._pending.pop(key)
+        began_ms = max(self._ledger.now_ms(), pending.alert.since_ms)  # Both are estimates of the store's time.
         try:
             self._listeners.call_alert(pending.function, subject, text)
         except BaseException as error:  # noqa: BLE001  Even SystemExit must not affect the other alerts.
@@ -255,7 +258,7 @@ class Alerts:
                 self._ledger.save(key, pending.alert)
             self._on_error(error)
         else:
-            self._ledger.mark_sent(key)
+            self._ledger.mark_sent(key, began_ms)
             self._ledger.delete(key)
         self._ledger.release(key)
 

@@ -126,7 +126,10 @@ def store_new_values(site):
     assert extra.is_extra
     wait(lambda: any(lost.last_ms > extra.slot_ms for lost in state_of(store, "report").facts.lost), "a displaced slot")
     wait(lambda: overview(store, ["hang"])[0].hung_calls_on, "the hung call is reported")
-    wait(lambda: any(entry.text == "sent" for entry in store.list_entries(EntryKind.ALERTS)), "an alert is on record")
+    wait(
+        lambda: any(entry.text.startswith("sent") for entry in store.list_entries(EntryKind.ALERTS)),
+        "an alert is on record",
+    )
     return cancelled.slot, extra.to_run()
 
 

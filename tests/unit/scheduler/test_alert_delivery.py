@@ -6,7 +6,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from leaselib import At, Every, Scheduler, StoreError
+from leaselib import At, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._runtime import alerts
@@ -305,10 +305,50 @@ def test_alerts_of_one_outage_wait_for_the_store_only_once(site, monkeypatch):
         assert len(timeouts) <= 2  # The overdue scan also looks for unsent alerts.
 
 
+def test_alert_that_could_not_be_saved_is_saved_before_a_restart(site, monkeypatch):
+    with site.simulate(instances=1) as simulation:
+        site.invoice("anna")
+        send = simulation.store.send_request
+
+        def refuse(request, *timeout):
+            if isinstance(request, PutEntry) and "alerts" in request.kind:
+                raise StoreError("The server is away.", transient=True)
+            return send(request, *timeout)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(simulation.store, "send_request", refuse)
+            site.invoice("ben")
+        site.recycle()
+        simulation.advance(hours=2)
+    assert "The problem remains for 'invoice:ben'." in site.texts[-1]
+
+
+def test_problem_that_arises_while_an_alert_is_being_sent_is_kept_for_later():
+    store = MemoryStore()
+    failures, later_failures = [], []
+
+    def mail(subject, text):
+        scheduler.put_job("invoice:ben", "invoice", At(store.now() + timedelta(seconds=0.5)))
+        until(lambda: len(failures) == 2, "the second failure")
+        until(lambda: store.now() > failures[1].at, "the store's clock")
+        later_failures.append(failures[1].job)
+
+    with Scheduler(store) as scheduler:
+        scheduler.on_problem(mail)
+        scheduler.on("failed", failures.append)
+        scheduler.handler("invoice")(lambda: 1 / 0)
+        scheduler.put_job("invoice:anna", "invoice", At(store.now()))
+        until(lambda: later_failures, "the alert")
+    (unsent,) = store.list_entries(EntryKind.UNSENT_ALERTS)
+    assert list(alerts.Alert.decode(unsent.text).jobs) == later_failures == ["invoice:ben"]
+
+
 def test_malformed_entries_keep_no_alert_from_being_sent(site):
     with site.simulate(instances=1) as simulation:
         for kind in (EntryKind.ALERTS, EntryKind.UNSENT_ALERTS):
-            simulation.store.send_requests([PutEntry(kind, text, text) for text in ("{", "[]", '{"kind": 1}')])
+            simulation.store.send_requests(
+                [PutEntry(kind, text, text) for text in ("{", "[]", "sent x", '{"kind": 1}')]
+            )
         site.invoice("anna")
     assert site.subjects == ["invoice failed (ConnectionError)"]
 
@@ -356,7 +396,7 @@ def test_instances_that_fail_together_send_one_alert(store, monkeypatch):
         scheduler.handler("invoice")(invoice)
         scheduler.put_job(f"invoice:{number}", "invoice", At(store.now()))
     with schedulers[0], schedulers[1], schedulers[2]:
-        until(lambda: any(one.text == "sent" for one in store.list_entries(EntryKind.ALERTS)), "the alert")
+        until(lambda: any(one.text.startswith("sent") for one in store.list_entries(EntryKind.ALERTS)), "the alert")
     assert subjects == ["invoice failed (ConnectionError)"]
 
 
