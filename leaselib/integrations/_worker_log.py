@@ -11,8 +11,9 @@ from typing import Any
 
 from leaselib.cli._service import LOG_FORMAT
 
-_NEVER_PRINT = (
+_KNOWN_DESTINATIONS = (
     logging.NullHandler,
+    logging.StreamHandler,
     logging.handlers.BufferingHandler,
     logging.handlers.HTTPHandler,
     logging.handlers.SMTPHandler,
@@ -63,10 +64,11 @@ class _Router(logging.NullHandler):
         is_wanted = record.levelno >= (logging.getLogger(record.name).level or logging.root.level)
         needs_printing = record.levelno >= self._console.level
         ours = record
+        consoles = _find_consoles(self._console.level)
         for handler in logging.root.handlers:
             if record.levelno < handler.level:
                 continue
-            if not _may_print(handler, self._console.level):
+            if handler not in consoles:
                 if is_wanted:
                     handler.handle(record)
             elif _takes_over(handler, is_wanted=is_wanted, needs_our_format=record.levelno >= self._console.level):
@@ -81,13 +83,16 @@ class _Router(logging.NullHandler):
         return True
 
 
+def _find_consoles(our_level: int) -> list[logging.Handler]:
+    """Return the root logger's handlers that print, or if it has none, those that may."""
+    handlers = [handler for handler in logging.root.handlers if not _is_off_in_production(handler)]
+    printing = [handler for handler in handlers if getattr(handler, "stream", None) in (sys.stdout, sys.stderr)]
+    return printing or [handler for handler in handlers if _may_print(handler, our_level)]
+
+
 def _may_print(handler: logging.Handler, our_level: int) -> bool:
-    """Return whether a handler may lead to the console, as a queue, Rich or loguru can."""
-    if _is_off_in_production(handler):
-        return False
-    if isinstance(handler, logging.StreamHandler):
-        return handler.stream in (sys.stdout, sys.stderr)
-    if handler.level >= logging.ERROR or isinstance(handler, _NEVER_PRINT):
+    """Return whether a handler may lead to the console indirectly, as a queue, Rich or loguru can."""
+    if handler.level >= logging.ERROR or isinstance(handler, _KNOWN_DESTINATIONS):
         return False  # One that takes only errors, such as Django's AdminEmailHandler, notifies someone.
     # Rely on an unknown kind only if it gets the whole log. Otherwise the console might show only the successes.
     return isinstance(handler, logging.handlers.QueueHandler) or max(handler.level, logging.root.level) <= our_level

@@ -105,9 +105,9 @@ def test_help_lists_every_subcommand(project, program):
 def log_in_worker(monkeypatch, caplog, capsys):
     """A function that logs a success and a failure under a root logger at WARNING, and returns what is printed."""
 
-    def log(handler, root_level=logging.WARNING):
+    def log(handler, root_level=logging.WARNING, others=()):
         with monkeypatch.context() as patch, caplog.at_level(root_level):
-            patch.setattr(logging.root, "handlers", [handler])
+            patch.setattr(logging.root, "handlers", [handler, *others])
             with worker_log(logging.INFO):
                 logging.getLogger("leaselib.scheduler").info("success")
                 logging.getLogger("leaselib.scheduler").error("failed")
@@ -172,6 +172,14 @@ def test_handler_of_unknown_kind_never_leaves_only_the_successes_on_the_console(
     handler.emit = records.append
     assert log_in_worker(handler, root_level) == printed
     assert [record.msg for record in records] == received
+
+
+@pytest.mark.parametrize("root_level", [logging.INFO, logging.WARNING])
+def test_queue_beside_a_console_handler_is_not_taken_for_the_console(log_in_worker, root_level):
+    shipped = []
+    queue = logging.handlers.QueueHandler(SimpleNamespace(put_nowait=shipped.append))
+    assert log_in_worker(logging.StreamHandler(), root_level, [queue]) == ["ours success", "ours failed"]
+    assert shipped[-1].msg == "failed"
 
 
 def test_worker_prints_although_the_project_logs_to_a_file(log_in_worker, tmp_path):
