@@ -25,6 +25,7 @@ from leaselib.stores.sqlite._errors import is_locked
 from leaselib.stores.sqlite._locking import now_s
 
 INTERVAL_S = 1.0
+MAX_WAIT_FOR_PAUSE_S = 60.0
 
 Occasion = Literal["read", "write", "claim"]
 """What a transaction does. Each has its own interval, so that a poll cannot use up the turn of a claim."""
@@ -52,6 +53,7 @@ class Checkpointer:
         self._second_db: sqlite3.Connection | None = None
         self._seen_version: object = None
         self._was_empty = False
+        self._up_to_date_s = now_s()
 
     def prepare(self) -> None:
         """Note whether the log is empty, and if so, make the next transaction read the file again.
@@ -66,7 +68,7 @@ class Checkpointer:
     def run(self, occasion: Occasion) -> None:
         """Move new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
 
-        The application's deferred transactions fail if they meet our write lock, so wait until it has paused. Only a
+        The application's deferred transactions fail if they meet our write lock, so wait a while for it to pause. A
         claim does not wait, because its job may be a backup.
         """
         try:
@@ -74,7 +76,8 @@ class Checkpointer:
                 version = self._db.execute("PRAGMA data_version").fetchall()
                 is_wanted, self._seen_version = version == self._seen_version, version
             else:
-                is_wanted = occasion == "claim" or self._was_empty
+                is_overdue = now_s() - self._up_to_date_s >= MAX_WAIT_FOR_PAUSE_S
+                is_wanted = occasion == "claim" or self._was_empty or is_overdue
             if is_wanted and self._wal_path.stat().st_size and _schema.has_foreign_tables(self._db):
                 self._checkpoint()
         except (sqlite3.Error, OSError) as error:
@@ -102,6 +105,7 @@ class Checkpointer:
                 [(is_busy, frames, copied_frames)] = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
                 if is_busy or copied_frames < frames:
                     return
+                self._up_to_date_s = now_s()
                 db.execute("BEGIN")
                 reading.callback(db.execute, "ROLLBACK")
                 db.execute("PRAGMA schema_version").fetchall()

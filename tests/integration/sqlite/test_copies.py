@@ -5,7 +5,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 
 import psutil
 import pytest
@@ -135,6 +135,14 @@ def test_idle_instance_leaves_the_write_lock_to_a_busy_application(store, shop, 
     assert checkpoints == []
 
 
+def test_copy_lags_only_a_minute_behind_an_application_that_never_pauses(store, shop, path, checkpoints):
+    pooled_file(store).checkpointer._up_to_date_s -= 60
+    for _ in range(3):
+        order(shop)
+        report_presence(store)
+    assert (orders_in_copy(path), checkpoints) == (1, ["writers excluded"])
+
+
 def test_our_own_writes_leave_the_log_of_a_quiet_application_empty(store, path, checkpoints, monkeypatch):
     monkeypatch.setattr(_checkpointer, "INTERVAL_S", 3600)
     claim(store, "job", slot(0), "token")
@@ -233,7 +241,8 @@ def test_store_does_not_damage_a_backup_that_is_copied_over_an_idle_file(
     poll_twice(store)
 
     subprocess.run(["cp", path.with_name("backup.db"), path], check=True)
-    with suppress(StoreError):  # SQLite refuses a larger file until every connection has been closed.
+    # SQLite refuses a larger file until every connection has been closed.
+    with suppress(StoreError) if "VACUUM" in later_change else nullcontext():
         first_operation(store)
         store.put_job("job", "handler", Every(60), kwargs={"text": "x" * 10_000})
 
