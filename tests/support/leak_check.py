@@ -24,6 +24,8 @@ def no_leaks():
     our_threads = [thread for thread in new_threads if thread.name.startswith("leaselib")]
     deadline = time.monotonic() + THREAD_EXIT_TIMEOUT_S
     for thread in our_threads:
+        while not thread.is_alive() and thread in threading.enumerate() and time.monotonic() < deadline:
+            time.sleep(0.001)  # A thread that is still starting cannot be joined.
         thread.join(max(0.0, deadline - time.monotonic()))
     running = sorted(thread.name for thread in our_threads if thread.is_alive())
     assert not running, f"The test left threads running: {running}. Stop the scheduler or store that started them."

@@ -230,7 +230,8 @@ SERVING_CHILD = """
         started.clear()
         assert started.wait(20)
         print(os.getpid(), flush=True)
-        time.sleep(seconds)
+        for _ in range(seconds * 10):  # Python handles a signal that arrives just before a sleep only after it.
+            time.sleep(0.1)
 
     def fork_and_serve(seconds=60):
         if not os.fork():

@@ -154,6 +154,7 @@ def test_gate_is_released_if_it_is_acquired_at_the_deadline(store, gate_lock, fa
 
 
 def test_timeout_at_the_gate_affects_only_that_call(store):
+    store.ping()  # Otherwise both calls race to create the file when they read the job.
     with ThreadPoolExecutor() as pool, store._write_gate.lock:
         waiting = pool.submit(store.purge, "job")
         with raises_transient("other threads of this process"):
