@@ -6,7 +6,7 @@ from typing import Any
 
 from leaselib._model import lost_slots, repairs
 from leaselib._model.records import JobState
-from leaselib._operations.put_planning import plan_delete
+from leaselib._operations import put_planning
 from leaselib._operations.rerun_targets import SEARCHED_RUNS
 from leaselib._operations.settling import log_warnings
 from leaselib._operations.storage import Storage, send_all
@@ -25,9 +25,9 @@ class Deletion:
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
         """Return the change that deletes a stored job, or None if there is no such job."""
-        change = plan_delete(state, now_ms)
+        change = put_planning.plan_delete(state, now_ms)
         if change is not None:
-            self._missing_work[state.job] = self._describe_missing_work(state, now_ms)
+            self._missing_work[state.job] = self._describe_listed_slots(state, now_ms)
         return change
 
     def write(self, plans: dict[str, Plan]) -> dict[str, Result]:
@@ -35,10 +35,10 @@ class Deletion:
         outcomes = update_jobs(self._store, plans, timeout=self._timeout, connection=self._connection)
         for job, outcome in outcomes.items():
             if (slots := self._missing_work.pop(job, "")) and outcome is True:
-                log_warnings(job, [f"It was deleted with its missing work: {slots}."])
+                log_warnings(job, [f"Its deletion takes these slots off the list of missing work: {slots}."])
         return outcomes
 
-    def _describe_missing_work(self, state: JobState, now_ms: int) -> str:
+    def _describe_listed_slots(self, state: JobState, now_ms: int) -> str:
         if not state.facts.lost and not repairs.may_have_open_failures(state):
             return ""
         reads = repairs.reads(state, SEARCHED_RUNS)

@@ -31,7 +31,7 @@ THREAD_POLL_INTERVAL_S = 0.05
 EARLY_EXIT_MS = 1_000
 
 _log = get_logger("leaselib.scheduler")
-_expects_pools: set[int] = set()
+_expects_pools: set[int] = set()  # It holds process IDs, so that a forked child starts afresh.
 
 
 def stop_all_schedulers() -> None:
@@ -108,7 +108,7 @@ def install_hooks() -> None:
 
 
 def expect_pools() -> None:
-    """Stop before step 1 even if no pool exists at that moment, because each call of a handler creates its own."""
+    """Stop before Python closes the pools even if none exists then, because each call creates its own."""
     _expects_pools.add(os.getpid())
 
 

@@ -432,7 +432,8 @@ def test_deletion_names_the_missing_work_that_it_drops(site, delete, is_repaired
     caplog.clear()
     delete(site.store)
     slots = "{} (failed), {} to {} (lost)".format(*(format_iso(site.slot(number)) for number in (1, 3, 4)))
-    assert caplog.messages == ([] if is_repaired else [f"Job 'job': It was deleted with its missing work: {slots}."])
+    warning = f"Job 'job': Its deletion takes these slots off the list of missing work: {slots}."
+    assert caplog.messages == ([] if is_repaired else [warning])
     assert site.store.get_job("job") is None
 
 
