@@ -101,6 +101,10 @@ class Ledger:
         self.unsent = dict(skip_invalid(_decode_unsent, self._list(EntryKind.UNSENT_ALERTS)))
         self._read_markers()
 
+    def note_recovery(self) -> None:
+        """Use the store again from the next `refresh`, so that only one instance reports the next problem."""
+        self._retry_ms = self._boot_ms()
+
     def reserve(self, key: str) -> bool:
         """Announce that this instance will send an alert, and return whether no other is sending it or has sent it.
 

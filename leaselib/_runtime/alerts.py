@@ -106,6 +106,7 @@ class Alerts:
         event = incident.event
         if event.name == "store_ok":
             self._store_errors.pop(event.job, None)
+            self._ledger.note_recovery()
             return
         if event.name == "store_error":
             # No `store_ok` follows a reset or an attempt's error, and none may follow for a stored job.
