@@ -43,12 +43,14 @@ def of_unfinished_runs_ms(state: JobState, schedule: Schedule) -> set[int]:
 def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) -> int | None:
     """Return the last skipped slot if it was displaced. The store records it as an overlap, like any other.
 
-    The record shows this until another run starts. After that, only the instance whose claim was refused knows it,
-    and passes that slot as `known_ms`.
+    The record shows this until another run starts or the schedule changes. After that, only the instance whose claim
+    was refused knows it, and passes that slot as `known_ms`.
     """
-    skip = state.facts.last_skip
+    facts = state.facts
+    skip = facts.last_skip
     if skip is None or skip.reason != "overlap":
         return None
     runs = filter(None, (state.newest, *state.unfinished))
-    is_displaced = any(skip.slot_ms in displaced_slots_ms(state.facts, schedule, run) for run in runs)
+    is_current = skip.slot_ms >= max(facts.since_ms or 0, facts.override.since_ms if facts.override else 0)
+    is_displaced = is_current and any(skip.slot_ms in displaced_slots_ms(facts, schedule, run) for run in runs)
     return skip.slot_ms if is_displaced or skip.slot_ms == known_ms else None

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib import At, Every, overview
+from leaselib import At, Cron, Every, overview
 from leaselib._config.options import job_options
 from leaselib._core import CodeJob
 from leaselib._model import lost_slots
@@ -186,6 +186,21 @@ def test_first_slot_after_a_resume_is_displaced(site, kind):
     site.store.resume("job")
     site.until(3.5)
     assert site.lost == [2]
+
+
+@pytest.mark.parametrize("kind", ["code", "stored", "put_job"])
+def test_new_schedule_does_not_displace_a_slot_that_was_skipped_before_it(site, kind):
+    site.script = [Work(4 * INTERVAL_MS)]
+    site.start("code" if kind == "code" else "stored")
+    site.store.run_now("job")
+    site.until(2.3)
+    hourly_from_slot_2 = Cron(f"{site.view.skipped.slot.minute} * * * *")
+    if kind == "put_job":
+        site.store.put_job("job", "send", hourly_from_slot_2)
+    else:
+        site.store.reschedule("job", hourly_from_slot_2)
+    site.until(3.5)
+    assert [site.number(event.slot_ms) for event in site.instance.events("skip") if event.reason == "busy"] == [1]
 
 
 @both_kinds
