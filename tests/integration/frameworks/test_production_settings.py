@@ -96,11 +96,15 @@ def release_0_6(tmp_path):
 
 @pytest.mark.parametrize("name", ["flask", "django_pool"])
 def test_release_0_6_shares_connections_between_workers(tmp_path, release_0_6, name):
+    def check_repeatedly(site):
+        for _ in range(4):  # The fault shows only if two workers use an inherited connection at the same moment.
+            check_answers_while_workers_change(site)
+
     with (
         deploy(tmp_path / "project", SETUPS[name], checkout=release_0_6, **PACE) as site,
         pytest.raises(AssertionError, match="wrong or failed reads"),
     ):
-        check_answers_while_workers_change(site)
+        check_repeatedly(site)
 
 
 def test_release_0_6_leaks_connections(tmp_path, release_0_6):

@@ -65,6 +65,9 @@ def test_script_that_ran_jobs_before_it_became_a_master_warns_and_leaves_them_to
     site = site_with(
         tmp_path, "web.py", "scheduler.run_now('job')\nscheduler.on('stopped', lambda _: probe.record('stop'))"
     )
+    with (tmp_path / "probe.py").open("a") as file:
+        # The usual job runs a command. It would hang, as the warning says, if the worker inherited its pipe.
+        file.write("def job(): record('job'); time.sleep(0.15)")
     with site.hosted_by("{python} own_gunicorn.py") as master:
         site.request_until(lambda: master.pid in site.pids("stop"), "the master to stop its jobs")
         old_pids = site.pids("request")
