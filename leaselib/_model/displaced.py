@@ -43,14 +43,20 @@ def of_unfinished_runs_ms(state: JobState, schedule: Schedule) -> set[int]:
 def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) -> int | None:
     """Return the last skipped slot if it was displaced. The store records it as an overlap, like any other.
 
-    The record shows this until another run starts or the schedule changes. After that, only the instance whose claim
-    was refused knows it, and passes that slot as `known_ms`.
+    The record shows this until another run starts. After that, only the instance whose claim was refused knows it,
+    and passes that slot as `known_ms`.
     """
-    facts = state.facts
-    skip = facts.last_skip
+    skip = state.facts.last_skip
     if skip is None or skip.reason != "overlap":
         return None
     runs = filter(None, (state.newest, *state.unfinished))
-    is_current = skip.slot_ms >= max(facts.since_ms or 0, facts.override.since_ms if facts.override else 0)
-    is_displaced = is_current and any(skip.slot_ms in displaced_slots_ms(facts, schedule, run) for run in runs)
+    is_displaced = any(_has_displaced(state.facts, schedule, run, skip.slot_ms) for run in runs)
     return skip.slot_ms if is_displaced or skip.slot_ms == known_ms else None
+
+
+def _has_displaced(facts: JobFacts, schedule: Schedule, run: Record, slot_ms: int) -> bool:
+    """Judge a skipped slot. A later schedule can make it look like the first one, although that is already listed."""
+    schedule_since_ms = max(facts.since_ms or 0, facts.override.since_ms if facts.override else 0)
+    if slot_ms < schedule_since_ms and any(run.slot_ms < lost.last_ms < slot_ms for lost in facts.lost):
+        return False
+    return slot_ms in displaced_slots_ms(facts, schedule, run)

@@ -148,7 +148,8 @@ def test_startup_run_displaces_a_slot(site):
 
 
 @both_kinds
-def test_slot_is_listed_although_its_instance_dies_right_after_the_refusal(site, kind):
+@pytest.mark.parametrize("is_rescheduled", [False, True])
+def test_slot_is_listed_although_its_instance_dies_right_after_the_refusal(site, kind, is_rescheduled):
     site.script = [Work(2 * INTERVAL_MS)]
     site.start(kind)
     site.store.run_now("job")
@@ -158,6 +159,8 @@ def test_slot_is_listed_although_its_instance_dies_right_after_the_refusal(site,
     site.instance.kill()
     assert (site.view.skipped.reason, site.lost) == ("overlap", [])
     site.world.restore()
+    if is_rescheduled:
+        site.store.reschedule("job", Cron("* * * * *"))
     site.start(kind)
     site.until(1.5)
     assert site.lost == [1]
@@ -201,6 +204,7 @@ def test_new_schedule_does_not_displace_a_slot_that_was_skipped_before_it(site, 
         site.store.reschedule("job", hourly_from_slot_2)
     site.until(3.5)
     assert [site.number(event.slot_ms) for event in site.instance.events("skip") if event.reason == "busy"] == [1]
+    assert site.lost == [1]
 
 
 @both_kinds
