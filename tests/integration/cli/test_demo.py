@@ -72,7 +72,7 @@ def test_demo_succeeds_and_cleans_up(demo, tmp_path):
     _, _, takeover, handover, finish = summary["checks"]
     assert 3.0 <= takeover["measured"] <= takeover["bound"] + TOLERANCE_S
     # The demo reads the clock just before the kill, so one more heartbeat can fall in between.
-    assert takeover["since_lease_end"] < takeover["since_kill"] < takeover["measured"] + TOLERANCE_S
+    assert takeover["since_lease_end"] < takeover["since_kill"] < takeover["measured"] + 0.5
     assert 0 <= handover["measured"] <= handover["bound"] + TOLERANCE_S
     assert {takeover["from"], takeover["to"], handover["to"]} == set(RUNNERS)
     assert (finish["attempts"], finish["handovers"]) == (3, 1)
