@@ -1,4 +1,4 @@
-"""What the previous release does with the additions of stored format 8: in a shared store, and in an export."""
+"""What release 0.7 does with the additions of stored format 8: in a shared store, and in an export."""
 
 import json
 import subprocess
@@ -12,7 +12,7 @@ from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms, to_ms
-from tests.support.releases import PREVIOUS_RELEASE, extract_release
+from tests.support.releases import RELEASE_0_7, extract_release
 from tests.support.stored_runs import state_of
 from tests.support.transfer import export, load
 from tests.support.waiting import until
@@ -42,7 +42,7 @@ with scheduler:
 
 @pytest.fixture
 def old_root(tmp_path):
-    return extract_release(PREVIOUS_RELEASE, tmp_path)
+    return extract_release(RELEASE_0_7, tmp_path)
 
 
 def old_command(old_root, *words):
@@ -61,7 +61,7 @@ def hand_over_extra_run(store):
 
 
 @pytest.mark.parametrize("addition", ADDITIONS)
-def test_previous_release_imports_a_whole_file_or_nothing(old_root, tmp_path, addition):
+def test_release_0_7_imports_a_whole_file_or_nothing(old_root, tmp_path, addition):
     store = MemoryStore()
     store.put_job("first", "send", Every(days=1))
     store.put_job("job", "send", Every(days=1))
@@ -82,7 +82,7 @@ def test_previous_release_imports_a_whole_file_or_nothing(old_root, tmp_path, ad
 
 
 @pytest.mark.parametrize("backend", STORES)
-def test_previous_release_continues_an_extra_run_and_repairs_old_failures(old_root, tmp_path, backend):
+def test_release_0_7_continues_an_extra_run_and_repairs_old_failures(old_root, tmp_path, backend):
     with dedicated_store(backend, tmp_path) as (url, _), closing(open_store(url)) as store:
         extra_ms = hand_over_extra_run(store)
         store.send_request(UpdateJobMetadata.of("job", OLD_FAILURES | {"done_until": 1}))

@@ -35,7 +35,7 @@ DELIBERATE_BREAKS = {
     "leaselib.RedisStore: Removed": ("__init__.py", '"RedisStore": .*', ""),
     "Scheduler.__init__(handle_sigterm=): Removed": ("scheduler.py", r"handle_sigterm(?=[:)])", "sigterm"),
     "base ValueError of leaselib.ConfigurationError: Removed": ("errors.py", ", ValueError", ""),
-    "job option covers_missed: Removed": ("_config/options.py", r"covers_missed: bool\n    around", "around"),
+    "job option covers_missed: Removed": ("_config/options.py", r" +covers_missed: bool \| None\n", ""),
     "stored job option jitter: Removed": ("_config/options.py", r"    jitter: Duration\n", ""),
     "URL parameter role: Removed": ("stores/postgres/_config.py", r', "role"\)', ")"),
     "Django setting TEST_URL: Removed": ("integrations/django/_settings.py", '"test_url"', '"testing_url"'),

@@ -14,9 +14,20 @@ from tests.support.store_registry import at_session_end
 
 FIRST_RELEASE = "e676e59"
 SECOND_RELEASE = "a793046"
-PREVIOUS_RELEASE = "ee698593"
-"""The only release whose instances may share a store with those of the current code."""
-RELEASES = (FIRST_RELEASE, SECOND_RELEASE, "0cf6be3", "06d75f9", "695c7c0", "c04b6a74", "3eda18c0", PREVIOUS_RELEASE)
+RELEASE_0_7 = "ee698593"
+PREVIOUS_RELEASE = "33566ce9"
+"""The latest release. Its instances must be able to share a store with those of the current code."""
+RELEASES = (
+    FIRST_RELEASE,
+    SECOND_RELEASE,
+    "0cf6be3",
+    "06d75f9",
+    "695c7c0",
+    "c04b6a74",
+    "3eda18c0",
+    RELEASE_0_7,
+    PREVIOUS_RELEASE,
+)
 
 
 def extract_release(commit: str, folder: Path) -> Path:
