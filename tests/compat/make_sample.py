@@ -22,8 +22,12 @@ from pathlib import Path
 sys.path.insert(0, os.getcwd())
 
 import leaselib
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, EntryKind, Pause, RunRequest
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, EntryKind, InstanceInfo, Pause, RunRequest
+from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
+from leaselib._model.run_input import RunInput
+from leaselib._runtime.alert_ledger import Alert, Ledger
+from leaselib._util.clock import from_ms, to_ms
 
 FOREVER_S = 3_000_000_000
 TEXT = "Läufer ✓ 漢字 {a}:b/'x'"
@@ -69,6 +73,25 @@ def fill_job_records(store: leaselib.Store) -> None:
     store.send_request(PutEntry(EntryKind.HANDLER_PAUSES, "remind", Pause(None, 5_000, "ann", TEXT).encode()))
 
 
+def fill_missing_work(store: leaselib.Store) -> None:
+    """Store a job with an extra run, failed and cancelled ranges, a late success and a hung call."""
+    now_ms = to_ms(store.now())
+    claim = ClaimRequest("invoice", now_ms, "token", "api-1", 30_000, 3, "skip", 60_000, 60_000, 100, "manual", None)
+    assert store.send_request(claim._replace(run_input=RunInput(is_extra=True).encode())).outcome == "won"
+    assert store.finish("invoice", from_ms(now_ms), "token", "success")
+    lost = [[1_000, 3_000, "failed", 3, "every 1 s"], [4_000, 4_000, "cancelled", 1]]
+    store.send_request(UpdateJobMetadata.of("invoice", {"lost": lost, "lost_at": 5_000, "done_until": 2_000}))
+    info = InstanceInfo(name="api-1", version="1", workers=2, since_ms=now_ms, hung_calls=(("invoice", 3_000),))
+    store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
+
+
+def fill_alerts(store: leaselib.Store) -> None:
+    """Store an alert that is waiting to be sent."""
+    ledger = Ledger(store, boot_ms=lambda: 0, wall_ms=0)
+    ledger.refresh()
+    ledger.save("key", Alert("failure", "invoice", "subject", "summary", since_ms=3_000, jobs=("invoice",)))
+
+
 def dump(url: str) -> str | list[list[object]]:
     """Return the store's contents as SQL or as Redis commands."""
     if url.startswith("sqlite:"):
@@ -101,6 +124,8 @@ def main(url: str, folder: str) -> None:
     sample = Path(folder)
     fill(store)
     fill_job_records(store)
+    fill_missing_work(store)
+    fill_alerts(store)
     runs = {job: [asdict(run) for run in store.runs(job, limit=1_000)] for job in store.jobs()}
     store.close()
     sample.mkdir(parents=True, exist_ok=True)

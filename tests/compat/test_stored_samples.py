@@ -18,16 +18,18 @@ import psycopg
 import pytest
 
 from leaselib import open_store, overview
-from leaselib._model.metadata import EntryKind, LostSlots, handler_pauses
+from leaselib._model.metadata import EntryKind, InstanceInfo, LostSlots, handler_pauses
+from leaselib._runtime.alert_ledger import Alert, Ledger
 from leaselib.stores.postgres._schema import migration
 from tests.support.job_records import job_page
 from tests.support.postgres_servers import postgres_server
 from tests.support.programs import PROJECT_ROOT
 from tests.support.redis_servers import RedisServer
 from tests.support.sql_stores import find_jobs
+from tests.support.stored_runs import state_of
 
 SAMPLES = Path(__file__).with_name("samples")
-FORMATS = sorted(folder.name for folder in SAMPLES.iterdir())
+FORMATS = sorted((folder.name for folder in SAMPLES.iterdir()), key=int)
 CHILD_ENVIRONMENT = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT)}
 EXIT_BEFORE_COMMIT = """
 import os, sqlite3, sys
@@ -145,13 +147,32 @@ def test_sample_is_read_in_full_and_work_continues(url, sample):
 @pytest.mark.parametrize("sample", FORMATS[FORMATS.index("5") :], indirect=True)
 def test_sample_keeps_its_stored_job_lost_slots_queued_rerun_and_handler_pause(url, sample):
     schedule = None if sample.parent.name == "5" else "every 1 s"
+    other_lost_jobs = {"invoice": 5_000} if int(sample.parent.name) >= 10 else {}
     with closing(open_store(url)) as store:
         facts = store.job_states(["remind:7"], 0)["remind:7"].facts
         assert (facts.handler, facts.lost) == ("remind", [LostSlots(1_000, 3_000, "busy", 3, schedule)])
         assert facts.run_requests["a"].is_queued
-        assert find_jobs(store, "lost") == {"remind:7": 4_000}
+        assert find_jobs(store, "lost") == {"remind:7": 4_000, **other_lost_jobs}
         assert find_jobs(store, "due", handler="remind") == {"remind:7": facts.due_ms}
         assert handler_pauses(store.list_entries(EntryKind.HANDLER_PAUSES))["remind"].actor == "ann"
+
+
+@pytest.mark.parametrize("sample", FORMATS[FORMATS.index("10") :], indirect=True)
+def test_sample_keeps_its_extra_run_old_failures_hung_call_and_unsent_alert(url):
+    with closing(open_store(url)) as store:
+        state = state_of(store, "invoice")
+        assert state.newest.is_extra
+        assert state.facts.old_failures == [
+            LostSlots(1_000, 3_000, "failed", 3, "every 1 s"),
+            LostSlots(4_000, 4_000, "cancelled", 1),
+        ]
+        assert state.facts.done_until_ms == 2_000
+        (entry,) = store.list_entries(EntryKind.INSTANCES)
+        assert InstanceInfo.decode(entry).hung_calls == (("invoice", 3_000),)
+        ledger = Ledger(store, boot_ms=lambda: 0, wall_ms=0)
+        ledger.refresh()
+        alert = Alert("failure", "invoice", "subject", "summary", since_ms=3_000, jobs=("invoice",))
+        assert ledger.unsent == {"key": alert}
 
 
 @pytest.mark.long
