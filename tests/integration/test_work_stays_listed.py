@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib import At, Cron, Every, overview
+from leaselib import At, Cron, Every, StoreError, overview
 from leaselib._config.options import job_options
 from leaselib._core import CodeJob
 from leaselib._model import lost_slots
@@ -205,6 +205,29 @@ def test_new_schedule_does_not_displace_a_slot_that_was_skipped_before_it(site, 
     site.until(3.5)
     assert [site.number(event.slot_ms) for event in site.instance.events("skip") if event.reason == "busy"] == [1]
     assert site.lost == [1]
+
+
+@both_kinds
+def test_unlisted_slot_of_an_earlier_schedule_can_be_rerun_once_that_schedule_is_restored(site, kind):
+    def change_schedule(schedule):
+        if kind == "stored":
+            site.store.put_job("job", "send", schedule)
+        else:
+            site.store.reschedule("job", schedule)
+
+    site.start(kind)
+    site.store.pause("job")
+    site.until(1.5)
+    change_schedule(Cron(f"{site.slot(3).minute} * * * *"))
+    site.store.resume("job")
+    site.until(4.2)
+    assert (site.lost, site.calls) == ([], [3])
+    with pytest.raises(StoreError, match="not a past slot"):
+        site.rerun(1)
+    change_schedule(Every(60))
+    site.rerun(1)
+    site.until(4.9)
+    assert site.calls == [3, 1]
 
 
 @both_kinds
