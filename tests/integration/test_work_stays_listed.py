@@ -218,7 +218,8 @@ def test_unlisted_slot_of_an_earlier_schedule_can_be_rerun_once_that_schedule_is
     site.start(kind)
     site.store.pause("job")
     site.until(1.5)
-    change_schedule(Cron(f"{site.slot(3).minute} * * * *"))
+    hourly = Cron(f"{site.slot(3).minute} * * * *")
+    change_schedule(hourly)
     site.store.resume("job")
     site.until(4.2)
     assert (site.lost, site.calls) == ([], [3])
@@ -226,8 +227,9 @@ def test_unlisted_slot_of_an_earlier_schedule_can_be_rerun_once_that_schedule_is
         site.rerun(1)
     change_schedule(Every(60))
     site.rerun(1)
-    site.until(4.9)
-    assert site.calls == [3, 1]
+    change_schedule(hourly)
+    site.until(6.5)
+    assert (site.lost, site.calls) == ([], [3, 1])
 
 
 @both_kinds
