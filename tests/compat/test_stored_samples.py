@@ -1,7 +1,7 @@
 """Data and programs from earlier versions keep working.
 
-`samples/<format>/<backend>/` holds the data that `make_sample.py` stored with an earlier version, and that version's
-own description of it. Format 1 is the oldest.
+`samples/<number>/<backend>/` holds the data that `make_sample.py` stored with an earlier version, and that version's
+own description of it. The samples are numbered in sequence, not by stored format: sample 10 is from release 0.8.
 """
 
 import json
