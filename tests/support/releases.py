@@ -17,6 +17,8 @@ SECOND_RELEASE = "a793046"
 RELEASE_0_7 = "ee698593"
 PREVIOUS_RELEASE = "33566ce9"
 """The latest release. Its instances must be able to share a store with those of the current code."""
+ROLLING_UPGRADE_RELEASES = (RELEASE_0_7, PREVIOUS_RELEASE)
+"""The releases that the manual allows beside the current code, oldest first."""
 RELEASES = (
     FIRST_RELEASE,
     SECOND_RELEASE,
