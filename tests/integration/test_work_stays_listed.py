@@ -87,6 +87,12 @@ class Site:
         ranges = [(self.number(to_ms(one.first)), self.number(to_ms(one.last))) for one in reversed(self.view.lost)]
         return [number for first, last in ranges for number in range(first, last + 1)]
 
+    def change_schedule(self, schedule, *, with_put_job):
+        if with_put_job:
+            self.store.put_job("job", "send", schedule)
+        else:
+            self.store.reschedule("job", schedule)
+
     def repair(self):
         """Queue a bulk repair, and return the number of its calls."""
         plan = plan_repair(self.store, Selection(state="missing"), 10)
@@ -198,10 +204,7 @@ def test_new_schedule_does_not_displace_a_slot_that_was_skipped_before_it(site, 
     site.store.run_now("job")
     site.until(2.3)
     hourly_from_slot_2 = Cron(f"{site.view.skipped.slot.minute} * * * *")
-    if kind == "put_job":
-        site.store.put_job("job", "send", hourly_from_slot_2)
-    else:
-        site.store.reschedule("job", hourly_from_slot_2)
+    site.change_schedule(hourly_from_slot_2, with_put_job=kind == "put_job")
     site.until(3.5)
     assert [site.number(event.slot_ms) for event in site.instance.events("skip") if event.reason == "busy"] == [1]
     assert site.lost == [1]
@@ -209,25 +212,19 @@ def test_new_schedule_does_not_displace_a_slot_that_was_skipped_before_it(site, 
 
 @both_kinds
 def test_unlisted_slot_of_an_earlier_schedule_can_be_rerun_once_that_schedule_is_restored(site, kind):
-    def change_schedule(schedule):
-        if kind == "stored":
-            site.store.put_job("job", "send", schedule)
-        else:
-            site.store.reschedule("job", schedule)
-
     site.start(kind)
     site.store.pause("job")
     site.until(1.5)
     hourly = Cron(f"{site.slot(3).minute} * * * *")
-    change_schedule(hourly)
+    site.change_schedule(hourly, with_put_job=kind == "stored")
     site.store.resume("job")
     site.until(4.2)
     assert (site.lost, site.calls) == ([], [3])
     with pytest.raises(StoreError, match="not a past slot"):
         site.rerun(1)
-    change_schedule(Every(60))
+    site.change_schedule(Every(60), with_put_job=kind == "stored")
     site.rerun(1)
-    change_schedule(hourly)
+    site.change_schedule(hourly, with_put_job=kind == "stored")
     site.until(6.5)
     assert (site.lost, site.calls) == ([], [3, 1])
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.simulation.workday.runner import run_day
-from tests.support.releases import extract_release
+from tests.support.releases import RELEASE_0_7, extract_release
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -91,5 +91,5 @@ def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
     ],
 )
 def test_defect_of_release_0_7_is_detected(seed, pattern, tmp_path):
-    _, violations = run_day(seed, package_root=extract_release("ee698593", tmp_path))
+    _, violations = run_day(seed, package_root=extract_release(RELEASE_0_7, tmp_path))
     assert any(re.match(pattern, str(violation)) for violation in violations), violations

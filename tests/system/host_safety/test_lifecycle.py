@@ -14,7 +14,7 @@ import pytest
 from leaselib import open_store
 from tests.docs import pages
 from tests.support.processes import has_exited
-from tests.support.releases import extract_release
+from tests.support.releases import RELEASE_0_7, extract_release
 from tests.support.waiting import until
 from tests.support.web import responds
 from tests.system.host_safety.installations import apache_site, bundle
@@ -220,7 +220,7 @@ def test_pyinstaller(tmp_path):
 
 @pytest.fixture
 def release_0_7(tmp_path):
-    return extract_release("ee698593", tmp_path)
+    return extract_release(RELEASE_0_7, tmp_path)
 
 
 @pytest.mark.long

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.support.releases import extract_release
+from tests.support.releases import RELEASE_0_7, extract_release
 from tests.system.shared_sqlite.runner import stress
 
 pytestmark = [
@@ -22,5 +22,5 @@ def test_copies_lose_no_row_and_no_run(tmp_path):
 
 
 def test_release_0_7_loses_data(tmp_path):
-    figures = stress(tmp_path, SECONDS, extract_release("ee698593", tmp_path)).figures
+    figures = stress(tmp_path, SECONDS, extract_release(RELEASE_0_7, tmp_path)).figures
     assert figures["missing rows"] or figures["runs missing from the history"] or figures["integrity check"] != "ok"
