@@ -1,0 +1,1 @@
+"""A site and its jobs survive a release of their host that changes a private name."""
