@@ -81,6 +81,7 @@ class Entry:
     warning: str | None = field(default=None, kw_only=True)  # A part of the one warning. None allows no warning.
     error: str | None = field(default=None, kw_only=True)  # For a driver: a part of the error that ends the program.
     quick: bool = field(default=False, kw_only=True)  # Whether `.ci/run` tests it.
+    retired: bool = field(default=False, kw_only=True)  # leaselib does without the name, so the table omits it.
 
     def __str__(self):
         return f"{self.package}-{self.name}-{self.scenario.name}".replace(" ", "_")

@@ -48,5 +48,5 @@ def test_contributors_table_lists_the_tested_names():
         r"^\| (.+?) \| (.+?) \|", _hosts.__doc__.partition("Private names")[2], re.MULTILINE
     ):
         listed.update((package, name) for name in re.findall(r"`(.+?)`", names))
-    tested = {(entry.package, entry.name) for entry in ENTRIES}
+    tested = {(entry.package, entry.name) for entry in ENTRIES if not entry.retired}
     assert listed == {*tested, *servers.UNTESTED, *frameworks.UNTESTED}
