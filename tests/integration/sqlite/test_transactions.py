@@ -177,6 +177,16 @@ def test_unsuitable_connection_is_rejected(store, db, tmp_path):
         MemoryStore().confirm(db, "job", slot, "t1")
 
 
+def test_connection_without_a_transaction_is_not_left_with_the_write_lock(store, db, path, engine):
+    """Nobody would end a transaction that the store began, although both drivers begin their own implicitly."""
+    db.execute("PRAGMA busy_timeout = 0")
+    with closing(sqlite3.connect(path)) as plain, engine.connect() as idle:
+        for connection in (plain, idle):
+            with pytest.raises(ConfigurationError, match="no open transaction"):
+                store.confirm(connection, "job", current_slot(store), "t1")
+            assert db.execute(INSERT_EFFECT).rowcount == 1
+
+
 @pytest.mark.parametrize("commit", [True, False], ids=["commit", "rollback"])
 @pytest.mark.parametrize("style", ["engine.begin", "session"])
 @pytest.mark.parametrize("steps", ["write confirm finish", "confirm write finish", "finish write"])
