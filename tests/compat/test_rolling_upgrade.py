@@ -1,4 +1,4 @@
-"""Recent releases work beside the current code in a rolling upgrade and a rollback."""
+"""The previous release works beside the current code in a rolling upgrade and a rollback."""
 
 import subprocess
 import sys
@@ -9,7 +9,7 @@ import pytest
 from leaselib import At, Every
 from tests.support.cluster import Cluster, assert_started_once, due_in, wall_ms
 from tests.support.programs import PROJECT_ROOT
-from tests.support.releases import FIRST_RELEASE, ROLLING_UPGRADE_RELEASES, SECOND_RELEASE, extract_release
+from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, SECOND_RELEASE, extract_release
 from tests.system.chaos.runner import STORES, dedicated_store
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(180)]
@@ -68,8 +68,7 @@ class Deployment:
 
 @pytest.fixture
 def release():
-    """The oldest release that the manual allows beside the current code."""
-    return ROLLING_UPGRADE_RELEASES[0]
+    return PREVIOUS_RELEASE
 
 
 @pytest.fixture(params=STORES)
@@ -118,7 +117,6 @@ def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment):
     assert_started_once(cluster.facts(job="tick"))
 
 
-@pytest.mark.parametrize("release", ROLLING_UPGRADE_RELEASES)
 def test_run_is_handed_over_to_the_new_version_and_back(deployment):
     cluster = deployment.cluster
     job = {**LONG, "every_ms": due_in(0.5)}

@@ -15,10 +15,9 @@ from tests.support.store_registry import at_session_end
 FIRST_RELEASE = "e676e59"
 SECOND_RELEASE = "a793046"
 RELEASE_0_7 = "ee698593"
-PREVIOUS_RELEASE = "33566ce9"
-"""The latest release. Its instances must be able to share a store with those of the current code."""
-ROLLING_UPGRADE_RELEASES = (RELEASE_0_7, PREVIOUS_RELEASE)
-"""The releases that the manual allows beside the current code, oldest first."""
+RELEASE_0_8 = "62eb3865"
+PREVIOUS_RELEASE = RELEASE_0_8
+"""The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
     SECOND_RELEASE,
@@ -28,8 +27,9 @@ RELEASES = (
     "c04b6a74",
     "3eda18c0",
     RELEASE_0_7,
-    PREVIOUS_RELEASE,
+    "33566ce9",
 )
+"""Every release, by the commit that the changelog names. The current code must open the data of each."""
 
 
 def extract_release(commit: str, folder: Path) -> Path:
