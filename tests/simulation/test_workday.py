@@ -29,6 +29,12 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
 
 
 @pytest.mark.long
+def test_digest_depends_on_the_actions_but_not_on_the_process():
+    first, second = (run_day(2_022)[0].digest for _ in range(2))
+    assert first == second != run_day(2_022, action_indexes=range(3))[0].digest
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [

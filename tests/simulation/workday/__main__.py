@@ -24,6 +24,7 @@ def main():
     parser.add_argument("--actions", metavar="LIST", help="Replay only these actions, such as 0,3,7.")
     parser.add_argument("--job", help="Leave the entries of all other jobs out of the printed journal.")
     parser.add_argument("--shrink", metavar="INVARIANT", help="Find the fewest actions of --seed that violate it.")
+    parser.add_argument("--digest", action="store_true", help="Print a hash of each day's journal, to compare runs.")
     parser.add_argument("--store", choices=BACKENDS, default="memory")
     parser.add_argument("--package", type=Path, default=PROJECT_ROOT, metavar="FOLDER", help="Test this checkout.")
     options = parser.parse_args()
@@ -33,14 +34,16 @@ def main():
             return run_day(seed, indexes, new_store(), options.package)
 
         if options.seed is None:
-            return _search(run, range(options.first, options.first + options.seeds))
+            return _search(run, range(options.first, options.first + options.seeds), with_digests=options.digest)
         return _replay(run, options)
 
 
-def _search(run, seeds):
+def _search(run, seeds, *, with_digests):
     failed = defaultdict(list)
     for seed in seeds:
-        _, violations = run(seed)
+        day, violations = run(seed)
+        if with_digests:
+            print(f"seed {seed}: digest {day.digest}", flush=True)
         by_invariant = defaultdict(list)
         for violation in violations:
             by_invariant[violation.id].append(violation)
@@ -61,14 +64,21 @@ def _replay(run, options):
     if options.shrink:
         indexes = shrink_indexes(indexes, lambda kept: options.shrink in {one.id for one in run(plan.seed, kept)[1]})
     day, violations = run(plan.seed, indexes)
-    print(*plan.programs, sep="\n")
-    for entry in day.journal:
-        fields = {key: value for key, value in vars(entry).items() if value is not None}
-        if options.job is None or fields.get("job", options.job) == options.job:
-            at_ms, kind = fields.pop("at_ms"), fields.pop("kind")
-            print(f"{at_ms:>8}  {kind}", *(f"{key}={value}" for key, value in fields.items()))
+    if options.digest:
+        print(f"seed {plan.seed}: digest {day.digest}")
+    else:
+        print(*plan.programs, sep="\n")
+        _print_journal(day, options.job)
     print(*violations, f"{len(violations)} violations with --actions {','.join(map(str, indexes))}", sep="\n")
     return 1 if violations else 0
+
+
+def _print_journal(day, job):
+    for entry in day.journal:
+        fields = {key: value for key, value in vars(entry).items() if value is not None}
+        if job is None or fields.get("job", job) == job:
+            at_ms, kind = fields.pop("at_ms"), fields.pop("kind")
+            print(f"{at_ms:>8}  {kind}", *(f"{key}={value}" for key, value in fields.items()))
 
 
 if __name__ == "__main__":

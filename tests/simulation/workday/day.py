@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import math
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
@@ -78,16 +80,29 @@ def _paused_periods(entries):
             yield since_ms, min(until_ms or math.inf, replaced_ms)
 
 
+def _digest(journal):
+    """Return a hash of a journal. It leaves out the texts of errors, which name hosts, processes and source files."""
+    digest = hashlib.sha256()
+    for entry in journal:
+        fields = {**entry, "error": bool(entry.get("error"))}
+        if entry["kind"] == "error":
+            del fields["text"]
+        digest.update(json.dumps(fields, sort_keys=True).encode())
+    return digest.hexdigest()[:16]
+
+
 class Day:
     """What was observed from outside the instances.
 
     Attributes:
+        digest: Equal for two days in which the same things happened in the same milliseconds.
         holdings: For each job in code, who had it when.
         editions: For each stored job, its definitions in order. A deletion has none.
         overrides: For each job in code, the schedules that operators gave it. Each may be in force from `began_ms` on.
     """
 
     def __init__(self, journal):
+        self.digest = _digest(journal)
         self._entries = defaultdict(list)
         self.journal = [SimpleNamespace(**fields) for fields in journal]
         for entry in self.journal:
