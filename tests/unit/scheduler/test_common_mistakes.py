@@ -104,3 +104,14 @@ def test_ambiguous_cron_field_says_what_to_write(arguments, advice):
     with pytest.raises(ConfigurationError) as raised:
         Cron(**arguments)
     assert advice in str(raised.value)
+
+
+@pytest.mark.parametrize("field", ["second", "minute", "hour", "day", "week"])
+def test_confusing_a_unit_with_a_calendar_field_offers_both_schedules(scheduler, field):
+    unit = f"{field}s"
+    mistakes = [(call, unit) for call in (scheduler.cron, Jobs().cron, Cron)]
+    mistakes += [(call, field) for call in (scheduler.every, Jobs().every, Every)]
+    for call, keyword in mistakes:
+        with pytest.raises(ConfigurationError, match=rf"every\({unit}=5\).*cron\({field}=5\)"):
+            call(**{keyword: 5})
+    assert Every(**{unit: 5}) != Cron(**{field: 5})  # Both suggestions are valid.
