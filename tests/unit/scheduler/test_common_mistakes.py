@@ -115,3 +115,28 @@ def test_confusing_a_unit_with_a_calendar_field_offers_both_schedules(scheduler,
         with pytest.raises(ConfigurationError, match=rf"every\({unit}=5\).*cron\({field}=5\)"):
             call(**{keyword: 5})
     assert Every(**{unit: 5}) != Cron(**{field: 5})  # Both suggestions are valid.
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("reminder", "remind"),
+        ("send-emails", "send_email"),
+        ("sendEmail", "send_email"),
+        ("imprt_order", "import_orders"),
+        ("deliver", "send_email"),
+        ("shop.jobs.deliver", "send_email"),
+        ("send_sms", None),
+        ("export_orders", None),
+    ],
+)
+def test_similar_handler_is_suggested_and_another_programs_is_not(scheduler, caplog, typed, meant):
+    @scheduler.handler("send_email")
+    def deliver():
+        pass
+
+    scheduler.handler("import_orders")(lambda: None)
+    assert scheduler.put_job("job", typed, LATER)
+    assert scheduler.get_job("job").handler == typed
+    suggestions = [message.rpartition("Did you mean ")[2] for message in caplog.messages]
+    assert suggestions == ([f"{meant!r}?"] if meant else [])
