@@ -140,3 +140,36 @@ def test_similar_handler_is_suggested_and_another_programs_is_not(scheduler, cap
     assert scheduler.get_job("job").handler == typed
     suggestions = [message.rpartition("Did you mean ")[2] for message in caplog.messages]
     assert suggestions == ([f"{meant!r}?"] if meant else [])
+
+
+DECORATOR_MISTAKES = {
+    "on_problem()": "without parentheses",
+    "on()": "on('failed')",
+    "on": "Choose from: start",
+    "handler()": "handler('name')",
+    "handler(max_workers=2)": "handler('name')",
+    "handler": "handler('name')",
+    "at()": "at('2030",
+    "at": "such as '2026",
+    "every()": "every(300)",
+    "every": "every(300)",
+    "cron()": "'0 6 * * *'",
+    "cron": "'0 6 * * *'",
+    "add": "not a decorator",
+    "add(Every(5))": "not a decorator",
+}
+
+
+@pytest.mark.parametrize("decorator", DECORATOR_MISTAKES)
+@pytest.mark.parametrize("create", [lambda: Scheduler("memory://")], ids=["plain"])
+def test_decorator_without_its_arguments_shows_how_to_write_it(create, decorator):
+    with pytest.raises(ConfigurationError) as raised:
+        exec(f"@owner.{decorator}\ndef function(*args): pass", {"owner": create(), "Every": Every})
+    assert DECORATOR_MISTAKES[decorator] in str(raised.value)
+
+
+def test_other_mistakes_in_a_decorator_keep_their_own_message(scheduler):
+    with pytest.raises(TypeError, match="positional arguments"):
+        scheduler.on_problem(print, print)
+    with pytest.raises(ConfigurationError, match="Did you mean 'name'"):
+        scheduler.at("2099-01-01T00:00Z", nmae="job")
