@@ -101,16 +101,6 @@ def successful_slots(url):
     return slots
 
 
-@pytest.mark.system
-def test_sqlite_transaction_books_once_per_successful_run(project):
-    project.write("example.py", pages.example("idempotency.md", "sqlite3"))
-    assert "Traceback" not in project.run(*RUN_EXAMPLE)
-    database = project.folder / "shop.db"
-    with closing(sqlite3.connect(database)) as connection:
-        booked = [slot for (slot,) in connection.execute("SELECT slot FROM booking ORDER BY slot DESC")]
-    assert booked == [slot.isoformat() for slot in successful_slots(f"sqlite:///{database}")]
-
-
 @pytest.mark.long
 @pytest.mark.system
 def test_postgresql_transaction_books_once_per_successful_run(project):

@@ -73,15 +73,20 @@ def test_comparison_ignores_only_what_varies():
 @pytest.mark.parametrize("program", ["flask", "manage.py"])
 def test_quickstart(project, program):
     if program == "flask":
-        file, server = "app.py", ["run", "--port"]
+        file, first_import, server = "app.py", "flask", ["run", "--port"]
     else:
-        file, server = "shop/jobs.py", ["runserver"]
+        file, first_import, server = "shop/jobs.py", "leaselib", ["runserver"]
         project.run("django", "startproject", "website", ".")
         project.write("shop/__init__.py", "")
         project.append("website/settings.py", 'INSTALLED_APPS += ["shop"]')
         project.append("website/settings.py", pages.example("quickstart.md", "INSTALLED_APPS"))
     # A longer interval keeps a second run out of the output.
-    project.write(file, pages.example("quickstart.md", f"# {file}").replace("minutes=1", 'days=100, catch_up="100d"'))
+    project.write(
+        file,
+        pages.example("quickstart.md", f"# {file}\nfrom {first_import}").replace(
+            "minutes=1", 'days=100, catch_up="100d"'
+        ),
+    )
     with project.running(program, *server, str(free_port())):
         project.wait_for_success("refresh_prices")
         until(lambda: "1 instance, 0 of" in project.run(program, "leaselib", "status"), "an idle instance", 40)
@@ -129,7 +134,7 @@ def test_store_check(tmp_path, monkeypatch, cli_on):
 
 
 def test_long_job_hand_over(load_example, capsys):
-    scheduler = load_example(pages.example("long-jobs.md", "# worker.py").replace("logging.basic", "# "))["scheduler"]
+    scheduler = load_example(pages.example("long-jobs.md", "# worker.py"))["scheduler"]
     with Simulation(scheduler) as simulation:
         simulation.after_checkpoint(4, scheduler.stop)
         simulation.advance(seconds=65)
