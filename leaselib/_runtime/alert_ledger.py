@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from leaselib._model.metadata import Entry, EntryKind, skip_invalid
@@ -36,6 +36,8 @@ class Alert(NamedTuple):
         runner: The instance that noticed the problem.
         since_ms: When the problem began, on the store's clock. An alert that was sent later has reported it too.
         jobs: Up to `MAX_JOBS` jobs that have had the problem, the latest one last.
+        program: The `Program.digest` of that instance. Release 0.8 stores neither this nor `losses`.
+        losses: For lost slots, up to `MAX_JOBS` pairs of a reason and a job or handler. Each has its own rate limit.
     """
 
     kind: str
@@ -48,12 +50,17 @@ class Alert(NamedTuple):
     runner: str = ""
     since_ms: int = 0
     jobs: tuple[str, ...] = ()
+    program: str = ""
+    losses: tuple[str, ...] = ()
 
     def merge(self, other: Alert) -> Alert:
         """Return one alert for two of the same topic. It describes the later problem."""
         earlier, later = (self, other) if self.since_ms <= other.since_ms else (other, self)
-        jobs = (*(job for job in earlier.jobs if job not in later.jobs), *later.jobs)
-        return later._replace(jobs=jobs[-MAX_JOBS:], rerun_advice=later.rerun_advice or earlier.rerun_advice)
+        return later._replace(
+            jobs=_keep_latest(earlier.jobs, later.jobs),
+            losses=_keep_latest(earlier.losses, later.losses),
+            rerun_advice=later.rerun_advice or earlier.rerun_advice,
+        )
 
     def encode(self) -> str:
         """Return the entry text."""
@@ -62,9 +69,15 @@ class Alert(NamedTuple):
     @classmethod
     def decode(cls, text: str) -> Alert:
         """Parse an entry text, or raise one of `DECODE_ERRORS`."""
-        fields = json.loads(text)
-        texts = {name: str(fields[name]) for name in cls._fields if name not in ("since_ms", "jobs")}
-        return cls(**texts, since_ms=int(fields["since_ms"]), jobs=tuple(map(str, fields["jobs"])))
+        fields = {"program": "", "losses": (), **json.loads(text)}
+        texts = {name: str(fields[name]) for name in cls._fields if name not in ("since_ms", "jobs", "losses")}
+        jobs, losses = tuple(map(str, fields["jobs"])), tuple(map(str, fields["losses"]))
+        return cls(**texts, since_ms=int(fields["since_ms"]), jobs=jobs, losses=losses)
+
+
+def _keep_latest(earlier: tuple[str, ...], later: tuple[str, ...]) -> tuple[str, ...]:
+    names = (*(name for name in earlier if name not in later), *later)
+    return names[-MAX_JOBS:]
 
 
 class Ledger:
@@ -105,14 +118,15 @@ class Ledger:
         """Use the store again from the next `refresh`, so that only one instance reports the next problem."""
         self._retry_ms = self._boot_ms()
 
-    def reserve(self, key: str) -> bool:
-        """Announce that this instance will send an alert, and return whether no other is sending it or has sent it.
+    def reserve(self, key: str, last_sent_ms: int | None) -> bool:
+        """Announce that this instance will send an alert. Return False if another does, or did after `last_sent_ms`.
 
         Each instance writes before it reads, so at least one of two rivals sees the other. Both may have to try again.
         """
         self._put(EntryKind.ALERTS, f"{key}/{self._token}", "sending")
-        rivals = [name for name in self._read_markers() if name.startswith(key) and not name.endswith(self._token)]
-        if rivals or key in self.sent_ms():
+        reservations = [name for name in self._read_markers() if name.startswith(f"{key}/")]
+        rivals = [name for name in reservations if name != f"{key}/{self._token}"]
+        if rivals or self.sent_ms().get(key) != last_sent_ms:
             self.release(key)
             return False
         return True
@@ -121,10 +135,10 @@ class Ledger:
         """End a reservation."""
         self._put(EntryKind.ALERTS, f"{key}/{self._token}", "")
 
-    def mark_sent(self, key: str, began_ms: int) -> None:
-        """Begin the quiet period of a key when its call began. A problem that arose during the call is still unsent."""
-        self._sent_ms[key] = began_ms
-        self._put(EntryKind.ALERTS, key, f"{_SENT}{began_ms}")
+    def mark_sent(self, keys: Sequence[str], began_ms: int) -> None:
+        """Begin the quiet period of keys when their call began. A problem that arose meanwhile is still unsent."""
+        self._sent_ms |= dict.fromkeys(keys, began_ms)
+        self._put_all(EntryKind.ALERTS, keys, f"{_SENT}{began_ms}")
 
     def save(self, key: str, alert: Alert) -> None:
         """Store an unsent alert, so that it outlasts this process."""
@@ -173,9 +187,16 @@ class Ledger:
         except StoreError:
             self._note_failure()
 
+    def _put_all(self, kind: str, names: Sequence[str], text: str) -> None:
+        try:
+            if self.is_shared:
+                self._store.send_requests([PutEntry(kind, name, text, MAX_ENTRIES) for name in names], TIMEOUT_S)
+        except StoreError:
+            self._note_failure()
+
 
 def has_unsent_alerts(store: Store) -> bool:
-    """Return whether an alert is waiting in the store. Its instance may have stopped, so each overdue scan asks."""
+    """Return whether an alert is waiting in the store. The instance that saved it may have stopped."""
     return bool(store.send_request(ListEntries(EntryKind.UNSENT_ALERTS), TIMEOUT_S))
 
 

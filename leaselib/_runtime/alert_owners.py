@@ -1,0 +1,61 @@
+"""Which program an alert belongs to, when several programs share a store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Iterator
+from functools import cached_property
+
+from leaselib._model.metadata import short_digest
+from leaselib._model.views import Instance
+from leaselib._monitoring.definitions import DefinedJob, define, read_fleet
+from leaselib._runtime.alert_ledger import QUIET_PERIOD_MS, TIMEOUT_S, Alert
+from leaselib._util.clock import to_ms
+from leaselib.errors import StoreError
+from leaselib.stores import Store
+
+
+class Program:
+    """The program that an instance runs. Only the names of its jobs in code and of its handlers set it apart.
+
+    If the store does not answer, no other program seems to have a job, and so this one sends its alerts.
+    """
+
+    def __init__(self, store: Store, read_names: Callable[[], Collection[str]]) -> None:
+        self._store = store
+        self._read_names = read_names
+
+    @cached_property
+    def digest(self) -> str:
+        """Identifies the program. It never changes in one instance, so that adding a job resets no rate limit."""
+        return short_digest(json.dumps(sorted(self._read_names())))
+
+    def has_job_of(self, alert: Alert) -> bool:
+        """Return whether this program has the job or handler of an alert that has it as its topic."""
+        return alert.topic in self._read_names()
+
+    def another_runs_job_of(self, alert: Alert) -> bool:
+        """Return whether an alert is about a job that a running instance has, but not this one."""
+        return any(instance.alive for instance in self._other_owners(alert))
+
+    def leaves_to_another(self, alert: Alert, now_ms: int) -> bool:
+        """Return whether an unsent alert should wait for another program, which is running or may be restarting."""
+        if not self._read_names():
+            return self.another_runs_job_of(alert)  # A program without jobs is there to watch the others.
+        return any(now_ms - to_ms(instance.seen) < QUIET_PERIOD_MS for instance in self._other_owners(alert))
+
+    def _other_owners(self, alert: Alert) -> Iterator[Instance]:
+        """Yield the known instances of those jobs of an alert that this program does not have."""
+        names = self._read_names()
+        unknown_jobs = [job for job in alert.jobs if job not in names]
+        if alert.topic in names or not unknown_jobs:
+            return
+        try:
+            fleet = read_fleet(self._store, None, TIMEOUT_S)
+            states = self._store.job_states(unknown_jobs, 1, TIMEOUT_S)
+        except StoreError:
+            return
+        for state in states.values():
+            job = define(state, fleet)
+            if isinstance(job, DefinedJob) and not job.dropped and job.handler not in names:
+                yield from job.instances

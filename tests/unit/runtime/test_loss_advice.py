@@ -1,0 +1,82 @@
+"""The warning about lost slots suggests only commands that do something."""
+
+import logging
+import re
+import shlex
+
+import pytest
+
+from leaselib import Every, Scheduler, overview
+from leaselib.cli import run_command
+from leaselib.testing import Simulation
+
+
+@pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.parametrize("takes_ctx", [True, False])
+@pytest.mark.parametrize("catch_up", [0, "1h"])
+def test_first_command_in_the_warning_calls_the_function(caplog, kind, takes_ctx, catch_up):
+    calls = []
+    function = (lambda ctx: calls.append(ctx.slot)) if takes_ctx else (lambda: calls.append(None))
+    scheduler = Scheduler("memory://", catch_up=catch_up)
+    scheduler.add(function, Every(hours=1), name="sync") if kind == "code" else scheduler.handler("work")(function)
+    with Simulation(scheduler) as simulation:
+        if kind == "stored":
+            scheduler.put_job("sync", "work", Every(hours=1))
+        simulation.advance(minutes=90)
+        simulation.kill()
+        simulation.advance(hours=3)
+        simulation.start()
+        simulation.advance(minutes=1)
+        (warning,) = (record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING)
+        calls.clear()
+        words = shlex.split(re.search(r"`leaselib ([^`]*)`", warning)[1].replace(" URL", ""))
+        assert run_command(words, "sqlite:///jobs.db", simulation.store) == 0
+        simulation.advance(minutes=1)
+        assert calls
+        assert not overview(simulation.store)[0].needs_rerun
+
+
+def test_job_that_covers_missed_slots_gets_no_command(caplog):
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda ctx: None, Every(hours=1), name="sync", covers_missed=True)
+    with Simulation(scheduler) as simulation:
+        simulation.kill()
+        simulation.advance(hours=3.5)
+        simulation.start()
+        simulation.advance(minutes=1)
+    assert "needs no rerun" in caplog.text
+    assert "`leaselib" not in caplog.text
+
+
+def test_refused_manual_run_is_not_called_a_lost_slot(caplog):
+    scheduler = Scheduler("memory://", max_workers=1)
+    scheduler.add(lambda ctx: None, Every(days=1), name="report")
+    scheduler.add(lambda: scheduler.run_now("report"), Every(hours=1), name="sync")
+    with Simulation(scheduler) as simulation:
+        simulation.advance(hours=1)
+    assert "No thread was free for this manual run" in caplog.text
+    assert "lost" not in caplog.text
+
+
+def test_losses_beyond_the_summary_get_no_advice(caplog):
+    caplog.set_level(logging.INFO, "leaselib")
+    scheduler = Scheduler("memory://")
+    for number in range(12):
+        scheduler.add(lambda ctx: None, Every(hours=1), name=f"sync-{number}")
+    with Simulation(scheduler) as simulation:
+        simulation.kill()
+        simulation.advance(hours=3.5)
+        simulation.start()
+        simulation.advance(minutes=1)
+    skips = [(one.levelname, "--missing" in one.getMessage()) for one in caplog.records if one.msg == "%s%s"]
+    assert skips == [("WARNING", True)] * 10 + [("INFO", False)] * 2
+
+
+def test_hand_over_is_no_warning(caplog):
+    caplog.set_level(logging.INFO, "leaselib")
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda ctx: ctx.sleep(5), Every(hours=1), name="sync")
+    with Simulation(scheduler) as simulation:
+        simulation.at_check(1, scheduler.stop)
+        simulation.advance(hours=1)
+    assert [one.levelname for one in caplog.records if one.getMessage().startswith("interrupted")] == ["INFO"]
