@@ -1,7 +1,6 @@
 """Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
 
-    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [instances] [repair]
-                                 [storage] [import] [simulation]
+    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [instances] [storage]
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -21,10 +20,7 @@ from pathlib import Path
 import bench_failover
 import bench_rolling
 import peers
-from bench_import import import_table
-from bench_repair import repair_table
 from bench_scaling import scaling_table
-from bench_simulation import simulation_table
 from bench_storage import storage_table
 from bench_ten_jobs import idle_table
 from common import STORES, number, require_packages, store_url, versions
@@ -34,7 +30,7 @@ from libraries import LIBRARIES
 
 HERE = Path(__file__).parent
 MIN_ROUNDS = 3
-HEADLINE = r"(?s)- One instance starts .*?\(benchmarks/README\.md\)\."
+HEADLINE = r"(?s)One process starts .*?shared\sstore\."
 Servers = Mapping[str, str]
 
 
@@ -61,12 +57,11 @@ def headline(results: peers.Results) -> str:
         rates.append(by_library.pop("leaselib"))
         ratios.append(rates[-1] / max(by_library.values()))
     text = (
-        f"- One instance starts {round(min(rates), -2):,.0f} to {round(max(rates), -2):,.0f} short scheduled runs per "
-        f"second on {os.cpu_count()} CPU cores, depending on the store. That is {number(min(ratios))} to "
-        f"{number(max(ratios))} times as many as the fastest other library measured on the same store. "
-        "See the [benchmarks](benchmarks/README.md)."
+        f"One process starts {round(min(rates), -2):,.0f} to {round(max(rates), -2):,.0f} short runs per second on "
+        f"{os.cpu_count()} CPU cores, {number(min(ratios))} to {number(max(ratios))} times as many as the fastest "
+        "other library [measured](benchmarks/README.md) on the same shared store."
     )
-    return textwrap.fill(text, 130, subsequent_indent="  ")
+    return textwrap.fill(text, 130)
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
@@ -104,10 +99,7 @@ PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
     "instances": lambda servers, options: scaling_table(
         {kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds
     ),
-    "repair": lambda servers, options: repair_table(),
     "storage": lambda servers, options: storage_table(),
-    "import": lambda servers, options: import_table(),
-    "simulation": lambda servers, options: simulation_table(options.rounds),
 }
 
 
