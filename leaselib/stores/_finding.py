@@ -56,10 +56,10 @@ def alembic_warning(condition: str = "") -> Finding:
     return warning("migrations", "Alembic manages this database", advice)
 
 
-def other_tables_warning(place: str) -> Finding:
-    """Warn that the store's file or schema is also the place for an application's tables."""
+def other_tables_warning() -> Finding:
+    """Warn that the store's schema is also the place for an application's tables."""
     advice = (
         "Dropping all tables, as SQLAlchemy's drop_all() does after reflect(), deletes all stored jobs and runs. Drop "
-        f"only your models' tables, or give the store its own {place}."
+        "only your models' tables, or give the store its own schema."
     )
-    return warning("other tables", f"this {place} is not reserved for leaselib", advice)
+    return warning("other tables", "this schema is not reserved for leaselib", advice)

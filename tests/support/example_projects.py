@@ -46,9 +46,8 @@ class Example(Project):
 
     def __init__(self, folder, checkout=PROJECT_ROOT):
         source = checkout / "leaselib" / "docs" / "examples" / self.name
-        shutil.copytree(source, folder, ignore=shutil.ignore_patterns("db.sqlite3*"))
+        shutil.copytree(source, folder, ignore=shutil.ignore_patterns("db.sqlite3*", "jobs.db*"))
         super().__init__(folder)
-        self.url = f"sqlite:///{folder}/db.sqlite3"
         self.port = free_port()
         for name in (*pages.table(f"examples/{self.name}/README.md", "Variable"), "PYTEST_ADDOPTS"):
             self.environment.pop(name, None)
@@ -162,7 +161,8 @@ class DjangoExample(Example):
 
     def install(self):
         self.append(self.jobs_file, f"jobs = scheduler\n{OBSERVERS}")
-        assert "leaselib.W" not in self.run("manage.py", "migrate")
+        assert "(leaselib." not in self.run("manage.py", "migrate")
+        assert "No changes" in self.run("manage.py", "makemigrations", "--check")
 
     def build(self):
         with mock.patch.dict(self.environment, DATABASE_URL="", LEASELIB_URL="", CACHE_URL=""):

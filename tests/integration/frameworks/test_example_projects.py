@@ -79,7 +79,7 @@ def interrupt_a_run(example, store, job, interrupt):
 def test_jobs_survive_chores(example, example_store):
     store = example_store
     example.build()
-    assert not list(example.folder.glob("db.sqlite3*"))
+    assert not [*example.folder.glob("db.sqlite3*"), *example.folder.glob("jobs.db*")]
     example.install()
     with example.running(
         "gunicorn", "--workers", "2", "--bind", f"127.0.0.1:{example.port}", example.application

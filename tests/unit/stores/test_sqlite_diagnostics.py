@@ -74,7 +74,7 @@ def test_diagnose_inspects_the_stores_file(tmp_path):
     ("table", "warnings"),
     [
         ("leaselib_jobs", set()),
-        ("django_migrations", set()),
+        ("django_migrations", {"other tables"}),
         ("customers", {"other tables"}),
         ("alembic_version", {"migrations", "other tables"}),
     ],

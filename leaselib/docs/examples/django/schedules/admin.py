@@ -11,11 +11,11 @@ from schedules.models import Schedule
 
 @admin.register(Schedule)
 class ScheduleAdmin(admin.ModelAdmin):
-    list_display = ("name", "handler", "cron", "time_zone", "enabled", "next_run", "last_outcome")
+    list_display = ("name", "handler", "cron", "interval", "time_zone", "enabled", "next_run", "last_outcome")
 
     def save_model(self, request: HttpRequest, obj: Schedule, form: ModelForm, change: bool) -> None:
         super().save_model(request, obj, form, change)
-        messages.info(request, f"{obj.cron} means: {explain_schedule(Cron(obj.cron, obj.time_zone))}.")
+        messages.info(request, f"{obj.cron or obj.interval} means: {explain_schedule(obj.to_schedule())}.")
 
     def get_changelist_instance(self, request: HttpRequest) -> ChangeList:
         """Read the jobs of the whole page at once."""
@@ -32,7 +32,8 @@ class ScheduleAdmin(admin.ModelAdmin):
     def next_run(self, row: Schedule) -> str | None:
         if row.job is None or row.job.next is None:
             return None
-        return f"{row.job.next.astimezone(Cron(row.cron, row.time_zone).tz):%Y-%m-%d %H:%M %Z}"
+        zone = Cron("@daily", row.time_zone).tz  # Unlike ZoneInfo, this takes every name that the form accepts.
+        return f"{row.job.next.astimezone(zone):%Y-%m-%d %H:%M %Z}"
 
     def last_outcome(self, row: Schedule) -> str | None:
         if row.job is None or row.job.last is None:

@@ -13,7 +13,8 @@ def clear_sessions() -> None:
     call_command("clearsessions")
 
 
-# Staff can schedule only these functions.
+# Staff can schedule only these functions. One that needs the run context must name that parameter `ctx`. A repair
+# calls the others at most once, so pass `covers_missed=False` if every missed message must be sent.
 HANDLERS = {"send_message": send_message, "clear_sessions": clear_sessions}
 for name, function in HANDLERS.items():
     scheduler.handler(name, max_runtime="10min")(function)
