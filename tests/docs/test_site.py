@@ -1,7 +1,11 @@
-"""The manual's site shows the example projects' code, and its tables fit a phone."""
+"""The manual's site shows the example projects' code, fits a phone, and finds other schedulers' words."""
 
+import re
 import subprocess
 import sys
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -11,6 +15,30 @@ from tests.support.browser import PHONE, launch_browser, open_page
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(300)]
 
 CLIPPED_TABLES = "tables => tables.filter(table => table.scrollWidth > table.clientWidth).map(table => table.innerText)"
+
+
+SEARCHES = {
+    "migrating": [
+        *[
+            "celery beat",
+            "countdown",
+            "eta",
+            "acks_late",
+            "autoretry",
+            "flower",
+            "task_always_eager",
+            "chord",
+            "revoke",
+        ],
+        *["sidekiq", "perform_in", "dead set", "unique jobs", "throttle", "enqueue", "quiet"],
+        *["cronjob", "concurrencyPolicy", "backoffLimit"],
+    ],
+    "deployment": ["liveness probe", "helm", "sidecar", "serverless", "rollout"],
+    "troubleshooting": ["OOMKilled", "CrashLoopBackOff", "poison pill"],
+    "configuration": ["middleware", "worker concurrency"],
+    "stores": ["autoscaling"],
+}
+"""What users of Celery, Sidekiq and Kubernetes type, by the page that answers it."""
 
 
 @pytest.fixture(scope="module")
@@ -41,3 +69,27 @@ def test_tables_are_stacked_only_on_a_phone(site, page):
     for source in pages.MANUAL.glob("*.md"):
         page.goto((site / f"{source.stem}.html").as_uri())
         assert page.locator(".table-wrapper").evaluate_all(CLIPPED_TABLES) == [], source.name
+
+
+@pytest.fixture
+def site_url(site):
+    """Serve the site, because its search cannot fetch the summaries of its results from files."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=site)) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+        thread.join()
+
+
+def test_search_finds_the_words_of_other_schedulers(site_url, page):
+    missed = {}
+    for expected, queries in SEARCHES.items():
+        for query in queries:
+            page.goto(f"{site_url}/search.html?q={query}")
+            page.get_by_text(re.compile("Search finished|did not match")).wait_for()
+            page.wait_for_load_state("networkidle")
+            first_links = [link.get_attribute("href") for link in page.locator("ul.search li > a").all()[:3]]
+            if not any(link.startswith(f"{expected}.html") for link in first_links):
+                missed[query] = first_links
+    assert missed == {}
