@@ -131,3 +131,15 @@ def test_cluster_node_must_announce_the_name_in_its_certificate(certificates, co
         admin.config_set("cluster-announce-hostname", "localhost")
         admin.config_set("cluster-preferred-endpoint-type", "hostname")
         exercise_store(connect(url))
+
+
+def test_idle_connection_is_reused_until_the_server_closes_it(certificates, connect):
+    with tls_server(*certificates.issue("idle", "IP:127.0.0.1"), certificates.authority) as (server, port):
+        store, admin = connect(f"rediss://127.0.0.1:{port}?ssl_ca_certs={certificates.authority}"), server.client()
+        store.ping()
+        connections = admin.info()["total_connections_received"]
+        store.ping()
+        assert admin.info()["total_connections_received"] == connections
+        admin.client_kill_filter(_type="normal", skipme=True)
+        store.ping()
+        assert admin.info()["total_connections_received"] == connections + 1
