@@ -11,6 +11,8 @@ import tenacity
 from leaselib._util.validation import check_int, duration_ms
 from leaselib.errors import Aborted, ConfigurationError
 
+_RetryStrategy = Callable[["tenacity.RetryCallState"], bool]
+
 
 def create_retrying(sleep: Callable[[float], None], options: Mapping[str, Any]) -> tenacity.Retrying:
     """Return a loop that waits with `sleep` and never retries `Aborted`, or raise ConfigurationError."""
@@ -24,7 +26,7 @@ def create_retrying(sleep: Callable[[float], None], options: Mapping[str, Any]) 
     arguments: dict[str, Any] = {
         "reraise": True,
         **options,
-        "retry": tenacity.retry_all(_NotAborted(), _retry_strategy(options.get("retry", Exception))),
+        "retry": _unless_aborted(_retry_strategy(options.get("retry", Exception))),
         "stop": _stop_strategy(options.get("stop", 3)),
         "wait": _wait_strategy(options.get("wait", tenacity.wait_exponential(max=60))),
     }
@@ -60,12 +62,12 @@ def _wait_strategy(value: Any) -> Any:
     return tenacity.wait_fixed(duration_ms("wait", value or 0, min_ms=0) / 1000)
 
 
-class _NotAborted(tenacity.retry_base):
-    """Allows a retry after any return value, and after any exception except Aborted."""
+def _unless_aborted(wants_retry: _RetryStrategy) -> _RetryStrategy:
+    def should_retry(state: tenacity.RetryCallState) -> bool:
+        is_aborted = state.outcome is not None and isinstance(state.outcome.exception(), Aborted)
+        return not is_aborted and wants_retry(state)
 
-    def __call__(self, retry_state: tenacity.RetryCallState) -> bool:
-        outcome = retry_state.outcome
-        return outcome is None or not isinstance(outcome.exception(), Aborted)
+    return should_retry
 
 
 class _CheckedRetrying(tenacity.Retrying):
