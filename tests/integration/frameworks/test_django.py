@@ -744,3 +744,11 @@ def test_test_store_refuses_a_connection_as_redis_does(project):
     project.append(SETTINGS_FILE, "LEASELIB['URL'] = f'unix://{BASE_DIR}/unused.sock'")
     project.write("shop/tests.py", REDIS_TEST)
     assert "Ran 1 test" in project.run("manage.py", "test")
+
+
+@pytest.mark.extended
+def test_package_name_in_installed_apps_says_what_to_write_instead(tmp_path):
+    project = Project(tmp_path)
+    project.write("settings.py", "SECRET_KEY = 'test'\nINSTALLED_APPS = ['leaselib']")
+    output = project.run("django", "check", "--settings", "settings")
+    assert output.count('Replace it with "leaselib.integrations.django"') == 1
