@@ -203,6 +203,119 @@ with scheduler:
     get_redis_connection().rpush("reply", 1)
     assert outcomes.get(timeout=30).name == "success"
 """
+WRAPPED_CONNECTION = """
+import json, queue, sys
+import django
+from django.conf import settings
+from django.db.backends.signals import connection_created
+from leaselib import At, Scheduler
+
+settings.configure(DATABASES={"default": {"ENGINE": "backend", "NAME": "shop.db"}})
+django.setup()
+from django.db import connections
+
+scheduler, states, calls = Scheduler("memory://", max_workers=1), queue.Queue(), []
+
+def count_query(execute, *arguments):
+    calls.append(1)
+    return execute(*arguments)
+
+def add_execute_wrapper(connection):
+    connection.execute_wrappers.append(count_query)
+
+def replace_cursor(connection):  # As django-debug-toolbar does.
+    def cursor():
+        connection.log.append(1)
+        return connection.original_cursor()
+
+    connection.original_cursor, connection.log, connection.cursor = connection.cursor, calls, cursor
+
+install, when = globals()[sys.argv[1]], sys.argv[2]
+wrapped = []
+
+def on_connect(connection, **_):
+    if when == "once" and not wrapped:
+        wrapped.append(install(connection))
+    if when == "unless flagged" and not hasattr(connection, "is_wrapped"):
+        connection.is_wrapped = True
+        install(connection)
+
+connection_created.connect(on_connect)
+
+@scheduler.handler("work")
+def work():
+    connection = connections["default"]
+    connection.ensure_connection()
+    calls.clear()
+    connection.cursor().execute("SELECT 1")
+    states.put([connection.tenant, len(calls)])
+    connection.tenant = "customer"
+
+for number in range(3):
+    scheduler.put_job(f"job{number}", "work", At(scheduler.store.now()))
+with scheduler:
+    found = [states.get(timeout=30) for _ in range(3)]
+print(json.dumps(found))
+"""
+BACKENDS_THAT_RESIST_A_RESET = {
+    "undeclared state": """
+    def __getattr__(self, name):
+        if name == "tenant":
+            return "public"
+        raise AttributeError(name)
+
+del DatabaseWrapper.tenant
+""",
+    "failing constructor": """
+    seen = []
+
+    def __init__(self, *arguments):
+        if self in self.seen:
+            raise RuntimeError("initialized twice")
+        self.seen.append(self)
+        super().__init__(*arguments)
+""",
+    "failing close": """
+    def close(self):
+        super().close()
+        raise RuntimeError("cannot close")
+""",
+}
+DJANGO_3_2 = """
+from django.db.utils import ConnectionHandler
+
+django.VERSION = (3, 2, 25, "final", 0)
+ConnectionHandler.all = lambda self: [self[alias] for alias in self]
+ConnectionHandler.close_all = lambda self: [connection.close() for connection in self.all()]
+django.db.close_old_connections = lambda: [one.close_if_unusable_or_obsolete() for one in connections.all()]
+django.db.reset_queries = lambda: [one.queries_log.clear() for one in connections.all()]
+"""
+
+
+def run_with_backend(folder, program, backend, *arguments):
+    project = Project(folder)
+    project.write("program.py", program)
+    project.write("backend/base.py", backend)
+    return project.run("program.py", *arguments)
+
+
+@pytest.mark.parametrize("when", ["once", "unless flagged"])
+@pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "replace_cursor"])
+def test_third_party_backend_keeps_each_wrapper_once_and_forgets_its_tenant(tmp_path, wrapper, when):
+    assert json.loads(run_with_backend(tmp_path, WRAPPED_CONNECTION, BACKEND, wrapper, when)) == [["public", 1]] * 3
+
+
+@pytest.mark.parametrize("case", BACKENDS_THAT_RESIST_A_RESET)
+def test_unusual_backend_stays_usable_and_passes_on_no_tenant(tmp_path, case):
+    backend = BACKEND + BACKENDS_THAT_RESIST_A_RESET[case]
+    output = run_with_backend(tmp_path, WRAPPED_CONNECTION, backend, "replace_cursor", "never")
+    assert json.dumps([["public", 0]] * 3) in output.splitlines()
+
+
+def test_connections_are_reset_without_an_error_before_django_4_1(tmp_path):
+    """A plain `Scheduler` also runs in versions whose `connections.all()` takes no argument."""
+    program = WRAPPED_CONNECTION.replace("\nscheduler, states", f"{DJANGO_3_2}\nscheduler, states")
+    assert json.loads(run_with_backend(tmp_path, program, BACKEND, "replace_cursor", "once")) == [["public", 1]] * 3
 
 
 @pytest.mark.parametrize("max_age", [0, 600])

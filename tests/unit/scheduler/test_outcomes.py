@@ -1,5 +1,6 @@
 """How a handler's exceptions and return values are recorded and logged."""
 
+import importlib
 import logging
 import sys
 import threading
@@ -12,12 +13,14 @@ import pytest
 
 from leaselib import MemoryStore, Scheduler
 from leaselib.integrations.opentelemetry import span
+from leaselib.testing import Simulation
 from tests.support.runtime import (
     RARELY,
     EventRecorder,
     run_once,
     started,
 )
+from tests.support.waiting import until
 
 
 def test_failure_is_logged_with_the_handler_traceback(caplog):
@@ -89,6 +92,17 @@ class DynamicAttributeError(Exception):
         return self.args[0][name]
 
 
+@pytest.fixture(params=["no framework", "django.db", "flask"])
+def framework(request, monkeypatch):
+    """Decide which framework the program has imported, whatever earlier tests have. Each one wraps every call."""
+    if request.param != "no framework":
+        importlib.import_module(request.param)
+    for package, module in {"django.db": "django.db", "flask": "flask.globals"}.items():
+        if package != request.param:
+            monkeypatch.delitem(sys.modules, module, raising=False)
+
+
+@pytest.mark.usefixtures("framework")
 @pytest.mark.parametrize(
     ("kind", "given"),
     [(FrozenError, 402), (GroupLikeError, None), (GroupLikeError, ["no name"]), (DynamicAttributeError, {})],
@@ -107,6 +121,7 @@ def test_unusual_exception_classes_fail_the_run_normally(kind, given):
         assert scheduler.health().internal_errors == 0
 
 
+@pytest.mark.usefixtures("framework")
 @pytest.mark.parametrize("options", [{"log_tail": 5}, {"around": [nullcontext, nullcontext]}, {"around": span}])
 def test_frozen_exception_is_not_replaced_on_its_way_out(options):
     scheduler = Scheduler(MemoryStore(), catch_up=0, **options)
@@ -119,6 +134,38 @@ def test_frozen_exception_is_not_replaced_on_its_way_out(options):
     with scheduler:
         scheduler.run_now("job")
         assert recorder.wait("failed").error == "FrozenError: 402"
+
+
+@pytest.mark.usefixtures("framework")
+def test_frozen_exceptions_of_listeners_and_alert_functions_are_logged_unchanged(caplog):
+    def raise_frozen(*_):
+        raise FrozenError(402)
+
+    def logged():
+        return [record.exc_info[0] for record in caplog.records if "raised an exception" in record.getMessage()]
+
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    scheduler.on("failed", raise_frozen)
+    scheduler.on_problem(raise_frozen)
+    scheduler.add(lambda: 1 / 0, RARELY, name="job")
+    with scheduler:
+        scheduler.run_now("job")
+        until(lambda: len(logged()) >= 2, "the listener and the alert function to fail")
+    assert set(logged()) == {FrozenError}
+
+
+@pytest.mark.usefixtures("framework")
+def test_frozen_exception_leaves_a_retry_loop_and_a_simulation_unchanged():
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+
+    @scheduler.every(hours=1)
+    def job(ctx):
+        for attempt in ctx.retrying(wait=0):
+            with attempt:
+                raise FrozenError(402)
+
+    with pytest.raises(FrozenError), Simulation(scheduler) as simulation:
+        simulation.advance(hours=1)
 
 
 def test_events_are_queued_under_the_engine_lock(monkeypatch):
