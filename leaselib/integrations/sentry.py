@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import sentry_sdk
-from sentry_sdk.scope import add_global_event_processor
 
 from leaselib import Aborted, RunContext
+from leaselib._hosts.internals import best_effort
 from leaselib._model.registry import handler_name_of
 from leaselib._util.observers import Observation, observer
 
@@ -56,4 +56,5 @@ def _drop_logged_copy(event: Event, hint: Hint) -> Event | None:
     return event
 
 
-add_global_event_processor(_drop_logged_copy)
+with best_effort("sentry-sdk", "keep a failure from being reported twice"):
+    sentry_sdk.scope.add_global_event_processor(_drop_logged_copy)
