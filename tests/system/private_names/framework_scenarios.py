@@ -1,0 +1,407 @@
+"""The uses of frameworks, drivers and other libraries that depend on their private names."""
+
+from tests.support.redis_servers import RedisServer
+from tests.system.host_safety.lifecycle_programs import LIFECYCLE_PROGRAMS, PROBE, WEB
+from tests.system.private_names.harness import PATIENCE_S, Scenario, run_to_the_end, stop_during_run
+
+GUNICORN = "{python} -m gunicorn --bind 127.0.0.1:{PORT} web:app"
+SETTINGS = LIFECYCLE_PROGRAMS["settings.py"]
+
+# The job calls `feature.work()`. After it has succeeded, a thread waits for `feature.holds()`.
+FEATURE_PROBE = (
+    PROBE
+    + """
+def register(scheduler):
+    import threading, feature
+
+    def watch():
+        while not feature.holds():
+            time.sleep(0.05)
+        record("held")
+
+    @scheduler.every(days=36_500, catch_up=36_500 * 86_400, jitter=0)
+    def report():
+        record("begun")
+        feature.work()
+
+    @scheduler.on("success")
+    def succeeded(event):
+        record("finished")
+        threading.Thread(target=watch, daemon=True).start()
+"""
+)
+
+
+def use_feature(site, command):
+    """The guarantee: `feature.holds()` becomes true after a successful run."""
+    with site.hosted_by(command) as process:
+        site.wait_until_working(process)
+        site.wait_for(process, lambda: site.facts("finished"), "the job succeeded")
+        site.wait_for(process, lambda: site.facts("held") or site.warnings(), "the guarantee held, or a warning")
+    return bool(site.facts("held"))
+
+
+def with_redis(run):
+    """Give a scenario a server of its own, whose URL is `$REDIS`."""
+
+    def run_with_redis(site, command):
+        with RedisServer() as server:
+            site.environment["REDIS"] = f"redis://127.0.0.1:{server.port}"
+            return run(site, command)
+
+    return run_with_redis
+
+
+def feature(name, style, source, files=(), run=use_feature):
+    return Scenario(name, run, GUNICORN, style, (("probe.py", FEATURE_PROBE), ("feature.py", source), *files))
+
+
+def script(name, source, style="plain", files=(), run=run_to_the_end):
+    return Scenario(name, run, "{python} main.py", style, (("main.py", source), *files))
+
+
+# Django
+
+DJANGO_SITE = Scenario("django site", stop_during_run, GUNICORN, "django")
+RUNSERVER = Scenario(
+    "runserver", stop_during_run, "{python} manage.py runserver --noreload 127.0.0.1:{PORT}", "plain django"
+)
+ASYNC_QUERY = feature(
+    "async query",
+    "django",
+    """
+import asyncio
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+used = []
+
+def query():
+    connections["default"].ensure_connection()
+    used.append(connections["default"])
+
+def work():
+    asyncio.run(sync_to_async(query)())
+
+def holds():
+    return used[0].connection is None
+""",
+)
+REDIS_CACHE = feature(
+    "redis cache",
+    "django",
+    """
+import gc, os, redis
+from django.core.cache import cache
+
+def work():
+    gc.disable()  # The collector would close the socket too.
+    cache.get("key")
+
+def holds():
+    with redis.Redis.from_url(os.environ["REDIS"]) as client:
+        return client.info()["connected_clients"] == 1
+""",
+    files=[
+        (
+            "settings.py",
+            SETTINGS + "CACHES = {'default': {'BACKEND': 'django.core.cache.backends.redis.RedisCache', "
+            "'LOCATION': os.environ['REDIS']}}",
+        )
+    ],
+    run=with_redis(use_feature),
+)
+LINKS = feature(
+    "links",
+    "django",
+    """
+from django.urls import get_script_prefix
+
+prefixes = []
+
+def work():
+    prefixes.append(get_script_prefix())
+
+def holds():
+    return prefixes == ["/shop/"]
+""",
+    files=[("settings.py", SETTINGS + "FORCE_SCRIPT_NAME = '/shop'")],
+)
+TENANT_BACKEND = """
+from django.db.backends.sqlite3 import base
+
+class DatabaseWrapper(base.DatabaseWrapper):
+    tenant = "public"
+"""
+OTHER_BACKEND = feature(
+    "third-party backend",
+    "django",
+    """
+from django.db import connections
+
+used = []
+
+def work():
+    connection = connections["default"]
+    connection.tenant = "customer"
+    connection.cursor = lambda: "wrapped"
+    used.append(connection)
+
+def holds():
+    return (used[0].tenant, used[0].cursor()) == ("public", "wrapped")
+""",
+    files=[
+        ("backend/base.py", TENANT_BACKEND),
+        ("settings.py", SETTINGS + "DATABASES['default']['ENGINE'] = 'backend'"),
+    ],
+)
+
+
+def run_command_then_server(site, command):
+    """The guarantee: a management command starts no jobs, although its project calls `start()`."""
+    with site.hosted_by(command) as process:
+        assert process.wait(PATIENCE_S) == 0
+    has_started_jobs = bool(site.instances())
+    stop_during_run(site, GUNICORN)
+    return not has_started_jobs
+
+
+START_IN_READY = Scenario("start in ready", run_command_then_server, "{python} manage.py check", "plain django")
+START_IN_URLS = Scenario(
+    "start in urls",
+    run_command_then_server,
+    "{python} manage.py check",
+    "django with a scheduler in urls.py",
+    (
+        ("urls.py", LIFECYCLE_PROGRAMS["urls.py"] + "\nprobe.start()"),
+        ("web.py", WEB + "import urls"),
+    ),
+)
+
+DJANGO_TESTS = """
+import probe
+from django.db import connection
+from django.test import TestCase
+from leaselib import Every
+from leaselib.integrations.django import scheduler
+
+class Tests(TestCase):
+    def test_1(self):
+        scheduler.put_job("digest", "digest", Every(60), connection=connection)
+        self.assertIsNotNone(scheduler.get_job("digest"))
+
+    def test_2(self):
+        if scheduler.store is not scheduler.configured_store and scheduler.get_job("digest") is None:
+            probe.record("held")
+"""
+
+
+def run_tests_then_server(site, command):
+    """The guarantee: tests use a store of their own, whose changes are rolled back."""
+    with site.hosted_by(command) as process:
+        assert process.wait(PATIENCE_S) == 0
+    stop_during_run(site, GUNICORN)
+    return bool(site.facts("held"))
+
+
+TEST_SUITE = Scenario(
+    "django tests",
+    run_tests_then_server,
+    "{python} manage.py test shop",
+    "django",
+    (
+        ("shop/tests.py", DJANGO_TESTS),
+        ("shop/jobs.py", LIFECYCLE_PROGRAMS["shop/jobs.py"] + "\nscheduler.handler('digest')(lambda: None)"),
+    ),
+)
+
+# Flask
+
+LEFT_CONTEXTS = feature(
+    "contexts left pushed",
+    "flask",
+    """
+from flask import Flask
+
+other, ended = Flask("other"), []
+other.teardown_request(lambda error: ended.append("request"))
+other.teardown_appcontext(lambda error: ended.append("app"))
+
+def work():
+    other.test_request_context().push()
+
+def holds():
+    return ended == ["request", "app"]
+""",
+)
+
+
+def load_in_command_then_serve(site, command):
+    """The guarantee: an `app.run()` that the `flask` command ignores starts no jobs."""
+    with site.hosted_by(command) as process:
+        assert process.wait(PATIENCE_S) == 0
+    has_started_jobs = bool(site.instances())
+    stop_during_run(site, "{python} unguarded.py")
+    return not has_started_jobs
+
+
+FLASK_COMMAND = Scenario(
+    "flask command",
+    load_in_command_then_serve,
+    "{python} -m flask --app unguarded routes",
+    "flask",
+    (
+        (
+            "unguarded.py",
+            "import os\nfrom web import app\napp.run(port=int(os.environ['PORT']))",
+        ),
+    ),
+)
+
+
+SMALL_POOL = feature(
+    "small pool",
+    "flask",
+    """
+import logging
+from flask_sqlalchemy import SQLAlchemy
+
+seen = []
+
+def take_pool_warning(record):  # The harness would count it as a warning about the changed name.
+    if "has 1 connections" not in record.getMessage():
+        return True
+    seen.append(record)
+    return False
+
+logging.getLogger("leaselib.scheduler").addFilter(take_pool_warning)
+
+def add_database(app):
+    app.config["SQLALCHEMY_DATABASE_URI"] = "sqlite:///shop.db"
+    app.config["SQLALCHEMY_ENGINE_OPTIONS"] = {"pool_size": 1, "max_overflow": 0}
+    SQLAlchemy(app)
+
+def work():
+    pass
+
+def holds():
+    return seen
+""",
+    files=[("web.py", WEB + "import feature\nfeature.add_database(app)")],
+)
+
+# Other libraries
+
+MIGRATION = feature(
+    "migration",
+    "flask",
+    """
+import os, sqlalchemy
+from alembic.autogenerate import produce_migrations
+from alembic.migration import MigrationContext
+
+operations = []
+
+def work():
+    with sqlalchemy.create_engine(os.environ["STORE"]).connect() as connection:
+        migration = produce_migrations(MigrationContext.configure(connection), sqlalchemy.MetaData())
+    operations.extend(migration.upgrade_ops.ops)
+
+def holds():
+    return not operations
+""",
+)
+SENTRY = script(
+    "sentry",
+    """
+import logging, os, queue, probe, sentry_sdk
+from leaselib import Scheduler
+from leaselib.integrations.sentry import scope
+from sentry_sdk.integrations.logging import LoggingIntegration
+
+events, ended = [], queue.Queue()
+sentry_sdk.init(
+    before_send=lambda event, hint: events.append(event),  # Returning None drops it.
+    default_integrations=False,
+    integrations=[LoggingIntegration(event_level="ERROR")],
+)
+# The job's own failure is no warning about the changed name.
+logging.getLogger("leaselib").handlers[0].addFilter(lambda record: not record.exc_info)
+scheduler = Scheduler(os.environ["STORE"], around=scope, catch_up=0)
+scheduler.on("failed", ended.put)
+
+@scheduler.every(days=300)
+def report():
+    probe.record("finished")
+    raise RuntimeError("expected")
+
+with scheduler:
+    scheduler.run_now("report")
+    ended.get(timeout=40)
+if len(events) == 1:
+    probe.record("held")
+""",
+)
+CRON_JOB = script(
+    "cron job that retries",
+    """
+import os, queue, probe
+from leaselib import Scheduler
+
+scheduler, ended = Scheduler(os.environ["STORE"], jitter=0), queue.Queue()
+scheduler.on("success", ended.put)
+
+@scheduler.cron(second="*", tz="UTC")
+def report(ctx):
+    failures = [ConnectionError()]
+    for attempt in ctx.retrying(wait=0):
+        with attempt:
+            if failures:
+                raise failures.pop()
+    probe.record("finished")
+
+with scheduler:
+    ended.get(timeout=40)
+probe.record("held")
+""",
+)
+HELP = script(
+    "help",
+    """
+import subprocess, sys
+import cron_job
+
+def help_of(*command):
+    return subprocess.check_output([sys.executable, "-m", "leaselib", *command, "--help"], text=True)
+
+assert "Manage jobs:" in help_of()
+assert "\\n\\nExit codes" in help_of("rerun")
+""",
+    files=[("cron_job.py", dict(CRON_JOB.files)["main.py"])],
+)
+
+# Drivers
+
+REDIS_STORE = script(
+    "redis store",
+    """
+import os, queue, redis, probe
+from leaselib import Scheduler
+
+url = os.environ.get("REDIS", "unix:///never/reached")
+scheduler, ended = Scheduler(url, catch_up=0), queue.Queue()
+scheduler.every(days=300, name="report")(lambda: probe.record("finished"))
+scheduler.on("success", ended.put)
+scheduler.store.ping()
+redis.Redis.from_url(url).client_kill_filter(_type="normal", skipme=True)
+scheduler.store.ping()  # It must notice that its idle connection has been closed.
+with scheduler:
+    scheduler.run_now("report")
+    ended.get(timeout=40)
+probe.record("held")
+""",
+    run=with_redis(run_to_the_end),
+)
+POSTGRES_STORE = script(
+    "postgres store", "import leaselib\nleaselib.open_store('postgresql:///shop?host=/never/reached')"
+)
