@@ -1,12 +1,13 @@
 """The errors and warnings for common first guesses name the cause and the fix."""
 
 import asyncio
-from contextlib import closing
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from leaselib import At, ConfigurationError, Cron, Every, Scheduler
+from leaselib.integrations._hosting import HostedScheduler
 from leaselib.integrations.flask import Jobs
 
 LATER = At("2099-01-01T00:00Z")
@@ -161,7 +162,11 @@ DECORATOR_MISTAKES = {
 
 
 @pytest.mark.parametrize("decorator", DECORATOR_MISTAKES)
-@pytest.mark.parametrize("create", [lambda: Scheduler("memory://")], ids=["plain"])
+@pytest.mark.parametrize(
+    "create",
+    [lambda: Scheduler("memory://"), Jobs, lambda: HostedScheduler("memory://", nullcontext, {})],
+    ids=["plain", "flask", "django"],
+)
 def test_decorator_without_its_arguments_shows_how_to_write_it(create, decorator):
     with pytest.raises(ConfigurationError) as raised:
         exec(f"@owner.{decorator}\ndef function(*args): pass", {"owner": create(), "Every": Every})
