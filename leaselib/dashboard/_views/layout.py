@@ -37,6 +37,13 @@ def message_page(title: str, message: str, job: str | None = None) -> Page:
     return Page(title=title, content=join(heading(title), empty_state(message), back_link))
 
 
+def outage_page(cause: str) -> Page:
+    """Say that the store is unavailable. An open page keeps its content, and copies the text of `#outage`."""
+    text = element("span", f"The store is unavailable. {cause}", id="outage")
+    message = element("p", text, " This page retries automatically.", class_="empty")
+    return Page(title="Store unavailable", content=join(heading("Store unavailable"), message))
+
+
 def render_document(page: Page, store_label: str, now: datetime | None) -> Html:
     body = element(
         "body",

@@ -7,7 +7,7 @@ import pytest
 from leaselib import overview
 from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
-from tests.support.dashboard import SampleStore, allow_all, confirm_plan, fetch, hidden_fields
+from tests.support.dashboard import SampleStore, allow_all, confirm_plan, fetch, from_another_tab, hidden_fields
 from tests.support.stored_runs import run
 
 
@@ -26,7 +26,8 @@ def test_failed_slots_stay_in_view_until_they_are_dismissed(store, url):
     assert re.search("needs? a rerun.* 2 |2 failed slots still need", fetch(app, url).text)
     page = fetch(app, "/job?name=sync")
     assert "Rerun missing work" in page.text
-    assert [fetch(app, "/act", hidden_fields(page.body, "dismiss_failures")).status for _ in range(2)] == [303, 409]
+    form = hidden_fields(page.body, "dismiss_failures")
+    assert [fetch(app, "/act", from_another_tab(form)).status for _ in range(2)] == [303, 409]
     assert not re.search("still need|sync needs", fetch(app, url).text)
 
 
@@ -34,7 +35,7 @@ def test_one_failed_slot_is_dismissed_on_its_page(store):
     app = dashboard(store, authorize=allow_all)
     first, second = overview(store)[0].failed_slots
     form = hidden_fields(fetch(app, f"/run?job=sync&slot={to_ms(first)}").body, "dismiss_failure")
-    assert [fetch(app, "/act", form).status for _ in range(2)] == [303, 409]
+    assert [fetch(app, "/act", from_another_tab(form)).status for _ in range(2)] == [303, 409]
     assert overview(store)[0].failed_slots == (second,)
 
 

@@ -9,7 +9,7 @@ from leaselib import Every, Scheduler, overview
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard import dashboard
-from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
+from tests.support.dashboard import allow_all, confirm_plan, fetch, from_another_tab, hidden_fields
 from tests.support.fast_polling import override_timing
 from tests.support.job_records import HOUR, START, Records
 from tests.support.stored_runs import queued_slots, run
@@ -78,7 +78,7 @@ def test_repeated_rerun_queues_nothing_and_says_so(store):
     app = dashboard(store, authorize=allow_all)
     form = hidden_fields(fetch(app, "/?filter=lost").body, "rerun_all_missing") | {"act": "rerun_all_lost"}
     fetch(app, "/act", form)
-    assert "Queued 0 reruns." in fetch(app, "/act", form).text
+    assert "Queued 0 reruns." in fetch(app, "/act", from_another_tab(form)).text
     assert queued_slots(store, "sync:1") == [to_ms(START + hours * HOUR) for hours in (1, 2, 3)]
 
 

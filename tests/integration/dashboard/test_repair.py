@@ -1,15 +1,16 @@
 """A repair takes two requests, neither of which waits for a run, and ends on a page that shows its progress."""
 
+import html
 import re
 from unittest import mock
 
 import pytest
 
-from leaselib import Every, Scheduler
+from leaselib import Every, Scheduler, overview
 from leaselib._monitoring import listing
 from leaselib.dashboard import dashboard
 from leaselib.testing import Simulation
-from tests.support.dashboard import allow_all, confirm_plan, fetch, hidden_fields
+from tests.support.dashboard import Response, allow_all, confirm_plan, fetch, from_another_tab, hidden_fields
 from tests.support.job_records import HOUR, START
 from tests.support.stored_runs import run_queued
 
@@ -168,6 +169,123 @@ def test_plan_in_a_large_store_does_not_read_every_job(shop, monkeypatch):
     assert 0 < sum(len(call.args[0]) for call in job_states.call_args_list) < 20
 
 
-@pytest.mark.parametrize(("query", "status"), [("", 200), ("calls=x", 200), ("job=snyc", 404), ("handler=%00", 400)])
+@pytest.mark.parametrize(
+    ("query", "status"),
+    [
+        ("", 200),
+        ("calls=x", 200),
+        ("job=snyc", 404),
+        ("handler=%00", 400),
+        ("jobs=gone&since=1", 200),
+        ("jobs=%00", 400),
+    ],
+)
 def test_address_of_the_progress_page_is_checked(shop, query, status):
     assert fetch(shop.app, f"/repair?{query}").status == status
+
+
+def outcomes(page):
+    """Return the text of each row of a progress page."""
+    rows = page.findall(r'<tr role="row" data-key.*?</tr>')
+    return [Response(200, {}, row).text for row in rows]
+
+
+def stop_form(page):
+    (form,) = page.findall(r'class="act stop_\w+".*?</form>')
+    return {name: html.unescape(value) for name, value in re.findall(r'name="(\w+)" value="([^"]*)"', form)}
+
+
+def repair_all(app):
+    form = fetch(app).findall('class="plan-button.*?</form>')[0]
+    plan = fetch(app, "/act", hidden_fields(form, "rerun_all_missing"))
+    fields = dict(plan.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">'))
+    return "/" + fetch(app, "/act", fields).headers["Location"]
+
+
+@pytest.mark.parametrize(("hours", "warns", "has_limit"), [(1, False, False), (5, True, False), (41, True, True)])
+def test_plan_says_that_failures_do_not_end_the_repair(shop, hours, warns, has_limit):
+    shop.fail_for(hours)
+    text = shop.plan().text
+    assert ("even if they fail" in text) is warns
+    assert ("Only 40 calls of each job" in text) is has_limit
+
+
+@pytest.mark.parametrize("url", ["/", "/job?name=sync"])
+@pytest.mark.parametrize(("shop", "calls"), [(True, 3), (False, 1)], indirect=["shop"])
+@pytest.mark.parametrize("error", [None, KeyError("amount")])
+def test_progress_shows_the_outcome_and_error_of_a_job(shop, url, calls, error):
+    shop.fail_for(3)
+    progress_url = shop.confirm(shop.plan(url))
+    before = f"sync queued {calls} queued Last error: ConnectionError: no route to host"
+    assert outcomes(fetch(shop.app, progress_url)) == [before]
+    shop.error = error
+    shop.simulation.advance(minutes=1)
+    page = fetch(shop.app, progress_url)
+    after = f"sync failed {calls} failed KeyError: 'amount'" if error else f"sync done {calls} succeeded"
+    assert outcomes(page) == [after]
+    assert "more jobs" not in page.text
+    assert "Stop the repair" not in page.text
+    assert "amount" not in fetch(dashboard(shop.store, details=False), progress_url).body
+
+
+@pytest.mark.parametrize("name", ["mail:{:02}", "&ü" * 90 + "{:02}"], ids=["short names", "long names"])
+def test_failure_in_a_large_repair_is_listed_first_while_the_others_wait(store, name):
+    for number in range(40):
+        store.add_failed_one_off(name.format(number), "OSError")
+    app = dashboard(store, authorize=allow_all)
+    progress_url = repair_all(app)
+    assert len(progress_url) < 2000
+    run_queued(store, name.format(39), "failed")
+    page = fetch(app, progress_url)
+    assert "reruns have failed" in page.text
+    assert outcomes(page)[0].startswith(f"{name.format(39)} failed 1 failed")
+    assert "more jobs than this page lists" in page.text
+    assert fetch(app, "/act", stop_form(page)).status == 303
+    assert not any(job.queued_reruns for job in overview(store))
+
+
+@pytest.mark.parametrize("url", ["/", "/job?name=sync"])
+def test_stop_drops_the_queued_reruns_and_keeps_their_slots_listed(shop, url):
+    shop.fail_for(5)
+    form = stop_form(fetch(shop.app, shop.confirm(shop.plan(url))))
+    page = fetch(shop.app, "/" + fetch(shop.app, "/act", form | {"why": "not fixed yet"}).headers["Location"])
+    assert "Queued reruns dropped." in page.text
+    assert outcomes(page)[0].startswith("sync needs a rerun")
+    shop.simulation.advance(minutes=5)
+    assert shop.slots == []
+    assert len(overview(shop.store)[0].failed_slots) == 5
+    assert re.search("ann stopped the repair of .* not fixed yet", fetch(shop.app, "/audit").text)
+    assert fetch(shop.app, "/act", from_another_tab(form)).status == 409
+
+
+@pytest.mark.parametrize(
+    ("query", "denied", "left"),
+    [
+        ("", None, []),
+        ("job=mail:1", None, ["bill", "mail:2"]),
+        ("handler=bill", None, ["mail:1", "mail:2"]),
+        ("q=MAIL", None, ["bill"]),
+        ("", "mail:2", ["mail:2"]),
+    ],
+)
+def test_stop_covers_only_the_jobs_of_its_page_that_the_user_may_cancel(store, query, denied, left):
+    for job, handler in (("mail:1", "mail"), ("mail:2", "mail"), ("bill", "bill")):
+        store.add_failed_one_off(job, "OSError", handler)
+    app = dashboard(store, authorize=lambda environ, action, job: (action, job) != ("cancel", denied) and "ann")
+    repair_all(app)
+    assert fetch(app, "/act", stop_form(fetch(app, f"/repair?{query}"))).status == 303
+    assert sorted(job.name for job in overview(store) if job.queued_reruns) == left
+
+
+def test_first_page_leads_to_a_repair_whose_first_rerun_has_failed(store):
+    for _ in range(3):
+        store.add_run("sync", "failed", "OSError")
+    store.add_instance({"sync": "every 30 d"})
+    app = dashboard(store, authorize=allow_all)
+    repair_all(app)
+    run_queued(store, "sync", "failed")
+    for url in ("/", "/job?name=sync"):
+        assert "Follow the repair" in fetch(app, url).text
+    page = fetch(app, "/repair")
+    assert "2 queued Last error:" in outcomes(page)[0]
+    assert "Stop the repair" in page.text
