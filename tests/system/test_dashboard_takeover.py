@@ -16,11 +16,14 @@ def test_page_shows_start_and_takeover_within_two_seconds(cluster):
         first = cluster.wait("start", job="import")
         row = page.get_by_role("row", name="import")
         expect(row).to_contain_text("running", timeout=2000)
-        expect(row).to_contain_text(cluster.stored("import", first["slot"]).runner)
+        last_run = row.locator(".run-link")
+        expect(last_run).to_have_attribute("title", f"on {cluster.stored('import', first['slot']).runner}")
 
         cluster.instance_of(first).kill()
         cluster.wait("start", job="import", attempt=2)
-        expect(row).to_contain_text(cluster.stored("import", first["slot"]).runner, timeout=2000)
+        expect(last_run).to_have_attribute(
+            "title", f"on {cluster.stored('import', first['slot']).runner}", timeout=2000
+        )
         row.get_by_role("link", name="import").click()
         expect(page.get_by_role("table")).to_contain_text("2 attempts")
         cluster.unblock("import")
