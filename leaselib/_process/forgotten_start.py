@@ -30,18 +30,18 @@ class _Scheduler(Protocol):
     def store(self) -> object: ...
 
 
-_unstarted: weakref.WeakValueDictionary[int, _Scheduler] = weakref.WeakValueDictionary()
+_schedulers: weakref.WeakValueDictionary[int, _Scheduler] = weakref.WeakValueDictionary()
 
 
 def expect_start(scheduler: _Scheduler) -> None:
     """Check this scheduler at exit, unless `note_start` is called first."""
-    _unstarted[id(scheduler)] = scheduler
+    _schedulers[id(scheduler)] = scheduler
     _install_hook()
 
 
-def note_start(scheduler: _Scheduler) -> None:
-    """Record that the program has asked for a start, even if this process then runs no jobs."""
-    _unstarted.pop(id(scheduler), None)
+def note_start() -> None:
+    """Stay quiet once any scheduler is started. It may be the script's own, imported again under its module's name."""
+    atexit.unregister(_warn)
 
 
 @once
@@ -57,7 +57,7 @@ def _warn() -> None:
         return
     variables = dict(getattr(sys.modules.get("__main__"), "__dict__", {}))
     for name, value in variables.items():
-        scheduler = _unstarted.get(id(value))
+        scheduler = _schedulers.get(id(value))
         if scheduler is None:
             continue
         names = {other for other in variables if variables[other] is scheduler}

@@ -37,6 +37,7 @@ DELIBERATE = {
     "simulation": JOB + "from leaselib.testing import Simulation; Simulation(scheduler)",
     "imports the jobs": "from jobs import job, scheduler; job()",
     "started elsewhere": "from started import scheduler; scheduler.every(60, name='other')(lambda: None)",
+    "another copy is started": JOB + "import started",
     "no jobs": SCHEDULER,
     "disabled": JOB + "os.environ['LEASELIB_DISABLED'] = '1'",
     "deleted meanwhile": JOB + "os.remove(__file__)",
