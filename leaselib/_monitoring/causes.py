@@ -13,7 +13,7 @@ from leaselib._util.clock import to_ms
 
 
 class Cause(NamedTuple):
-    """The likely cause of an overdue slot, and whether the job needs nothing but a free worker."""
+    """The likely cause of an overdue slot, and whether the job needs nothing but a free thread."""
 
     text: str
     waits_for_worker: bool = False
@@ -37,7 +37,7 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):
         return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")
     busy, total = count_workers(running)
-    load = f"It is waiting for a worker. The instances with {subject} are using {busy} of their {total} workers."
+    load = f"It is waiting for a thread. The instances with {subject} are using {busy} of their {total} threads."
     if busy >= total:
         return Cause(f"{load} Raise max_workers or add instances.", waits_for_worker=True)
     if busy and job.handler is not None:

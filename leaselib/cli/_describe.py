@@ -123,12 +123,12 @@ def describe_pause(pause: Override, now: datetime) -> str:
 
 
 def describe_workers(running: list[Instance]) -> str:
-    """Count the running instances and their workers. Reports from before release 0.3 lack the busy ones."""
+    """Count the running instances and their threads. Reports from before release 0.3 lack the busy ones."""
     busy, total = count_workers(running)
     instances = pluralize(len(running), "instance")
     if all(instance.busy_workers is None for instance in running):
         return instances
-    return f"{instances}, {busy:,} of {pluralize(total, 'worker')} busy"
+    return f"{instances}, {busy:,} of {pluralize(total, 'thread')} busy"
 
 
 def _attribution(override: Override, now: datetime) -> str:

@@ -76,7 +76,8 @@ def test_status_of_one_job_suggests_no_dismissal_of_another(cli, db, slots):
     assert "welcome" in suggested("dismiss", cli("status", db.url, "welcome").out)
 
 
-def test_failures_points_to_the_failed_slots_of_a_stored_job_that_has_recovered(cli, db):
+def test_failures_points_to_the_failed_slots_of_a_stored_job_that_has_recovered(cli, db, monkeypatch):
+    monkeypatch.setattr("leaselib._monitoring.failed_slots.SAMPLE_LIMIT", 0)  # The store is too large to search.
     with db.clock.frozen(ago=30):
         db.store.put_job("digest", "mail", Every(seconds=10))
     for status in ("failed", "success"):

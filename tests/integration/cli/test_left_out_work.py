@@ -158,7 +158,7 @@ def test_plain_function_that_has_succeeded_since_needs_no_rerun(open_shop, kind,
     assert asks_for_rerun(shop)
     shop.simulation.advance(minutes=10)
     assert (asks_for_rerun(shop), shop.missing) == (False, lost + 1)
-    assert "1 failed slot, for which a repair would add no call" in shop.command("status")
+    assert "1 failed slot, but there is nothing to rerun" in shop.command("status")
 
 
 def test_failed_extra_run_needs_no_rerun(open_job):
