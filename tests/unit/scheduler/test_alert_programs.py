@@ -113,6 +113,17 @@ def test_instance_finds_its_alert_although_another_program_has_won_the_scan(star
     assert (billing.subjects, shop.subjects) == (["billing-export is blocked by a long run"], [])
 
 
+def test_look_for_unsent_alerts_costs_no_round_trip_of_its_own(start, memory, monkeypatch):
+    shop = start(memory, "shop")
+    shop.look()
+    batches, execute = [], memory.execute
+    monkeypatch.setattr(memory, "execute", lambda calls, timeout: batches.append(calls) or execute(calls, timeout))
+    look_for_unsent_alerts(shop.scheduler)
+    until(lambda: memory.list_entries(EntryKind.OVERDUE_SCAN), "the scan")
+    kinds = [{getattr(call, "kind", None) for call in calls} for calls in batches.copy()]
+    assert [EntryKind.SCAN_ELECTION in one for one in kinds if EntryKind.UNSENT_ALERTS in one] == [True]
+
+
 def test_overdue_job_of_a_stopped_program_is_reported_at_once_by_another(start, memory):
     billing, shop = start(memory, "billing"), start(memory, "shop")
     billing.scheduler.stop()
