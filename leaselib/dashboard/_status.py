@@ -48,7 +48,6 @@ def status_of(job: JobView, now: datetime) -> Status:
 
 def _statuses(job: JobView, now: datetime) -> Iterator[Status]:
     is_in_hand = bool(job.queued_reruns or job.unfinished) and not job.needs_rerun
-    awaits_retry = job.waiting_one_off and is_stored_one_off(job)
     is_expected_to_run = bool(job.versions) and not (job.finished or job.removed or job.paused)
     applies = {
         Status.UNREADABLE: job.error,
@@ -56,7 +55,7 @@ def _statuses(job: JobView, now: datetime) -> Iterator[Status]:
         Status.TIMED_OUT: any(describe_timeouts(job, run, now) for run in job.unfinished),
         Status.BLOCKED: job.blocked_since,
         Status.OVERDUE: job.overdue_since,
-        Status.FAILED: job.failed and not (is_in_hand or awaits_retry or job.removed),
+        Status.FAILED: job.failed and not is_in_hand and not job.removed,
         Status.NEEDS_RERUN: job.needs_rerun,
         Status.NO_INSTANCE: is_expected_to_run and not job.has_instance,
         Status.DISAGREEMENT: job.definitions_differ,
