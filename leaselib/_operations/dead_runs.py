@@ -1,0 +1,78 @@
+"""Have an instance continue a dead run, because no rerun or extra run can start while it is unfinished.
+
+After a downtime, instances leave a dead run for the job's next slot to replace, unless a caller waits for it. The
+caller shows that with a run request that already names the dead run, and so cannot start another one.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from leaselib._model import run_requests
+from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest
+from leaselib._model.records import Record
+from leaselib._model.requests import GetRun, Ping, UpdateJobMetadata
+from leaselib._operations.storage import Storage
+from leaselib._util import clock
+from leaselib._util.clock import to_ms
+from leaselib.errors import StoreError
+
+POLL_INTERVAL_S = 0.1
+
+
+class DeadRun:
+    """One caller's wait for one dead run.
+
+    Attributes:
+        run: The run as it was last seen.
+        is_continued: Whether its handler has been called again, or its runner has come back.
+    """
+
+    def __init__(self, store: Storage, run: Record, wait_ms: int, timeout: float) -> None:
+        self.run = run
+        self.is_continued = False
+        self._store = store
+        self._timeout = timeout
+        self._dead_attempt = run.attempt
+        self._give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
+        self._deadline_ms = self._now_ms() + wait_ms
+
+    def have_continued(self, request_id: str, repaired_slot_ms: int | None = None) -> None:
+        """Wait until the run is continued or closed, or the time is up. Its success also repairs `repaired_slot_ms`."""
+        key = REQUEST_KEY_PREFIX + request_id
+        request = RunRequest(self._deadline_ms, self.run.slot_ms, repaired_slot_ms)
+        try:
+            self._update({key: request.to_json(), LAST_REQUEST_KEY: request_id})
+            while self.run.status == "running" and not self.is_continued and self._wait_and_look():
+                pass
+        finally:
+            remainder = run_requests.after_caller_left(self.run.slot_ms, repaired_slot_ms)
+            with suppress(StoreError):  # Housekeeping disposes of old requests.
+                self._update({key: remainder if self.is_continued else None})
+
+    def await_end(self) -> None:
+        """Wait until the run has ended, or the time is up."""
+        while self.run.status == "running" and self._wait_and_look():
+            pass
+
+    def _wait_and_look(self) -> bool:
+        """Read the run again after a moment. Return whether there is a reason and the time to look once more."""
+        self._store._wait_for_reruns(POLL_INTERVAL_S)
+        try:
+            run = self._store.send_request(GetRun(self.run.job, self.run.slot_ms), self._timeout)
+            now_ms = self._now_ms()
+        except StoreError as error:
+            if not error.transient:
+                raise
+            return clock.SYSTEM.boot_ms() < self._give_up_ms
+        if run is None:
+            return False  # It has been deleted.
+        self.run = run
+        self.is_continued |= run.attempt > self._dead_attempt or run.live(now_ms) or run.status == "success"
+        return now_ms < self._deadline_ms and clock.SYSTEM.boot_ms() < self._give_up_ms
+
+    def _now_ms(self) -> int:
+        return to_ms(self._store.send_request(Ping(), self._timeout).now)
+
+    def _update(self, changes: dict[str, object]) -> None:
+        self._store.send_request(UpdateJobMetadata.of(self.run.job, changes), self._timeout)

@@ -1,0 +1,161 @@
+"""After a crash inside a run and a downtime, reruns, extra runs and repairs first continue that run."""
+
+import json
+from contextlib import ExitStack
+from datetime import datetime, timezone
+from functools import partial
+
+import pytest
+
+from leaselib import Every, Scheduler, StoreError, overview
+from leaselib.cli import run_command
+from leaselib.testing import Simulation
+
+START = datetime(2031, 3, 4, 2, 50, tzinfo=timezone.utc)
+both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
+
+
+class Crash:
+    """An hourly job whose only instance died in the run of 03:00, and is back at 05:45. Calls are noted by hour."""
+
+    def __init__(self, stack, capsys, kind, *, plain=False, **options):
+        self.done, self.duration, self.crashes = [], 0, True
+        self._capsys = capsys
+        function = (lambda: self._work(None)) if plain else (lambda ctx: self._work(ctx))
+        self.scheduler = scheduler = Scheduler("memory://")
+        if kind == "code":
+            scheduler.add(function, Every(hours=1), name="job", **options)
+        else:
+            scheduler.handler("work", **options)(function)
+        self.simulation = simulation = stack.enter_context(Simulation(scheduler, at=START, raise_errors=False))
+        self.store = simulation.store
+        if kind == "stored":
+            scheduler.put_job("job", "work", Every(hours=1))
+        simulation.advance(minutes=11)
+        self.restart_at(5)
+
+    def restart_at(self, hour):
+        self.simulation.advance_to(START.replace(hour=hour, minute=45))
+        self.simulation.start()
+        self.simulation.advance(minutes=1)
+
+    def _work(self, ctx):
+        if self.crashes:
+            self.crashes = False
+            self.simulation.kill()
+        if self.duration:
+            ctx.sleep(self.duration)
+        self.done.append("call" if ctx is None else "extra" if ctx.slot.minute else ctx.slot.hour)
+
+    def command(self, *words):
+        code = run_command(list(words), "sqlite:///jobs.db", self.store)
+        out, err = self._capsys.readouterr()
+        assert code == 0, out + err
+        return out
+
+    @property
+    def missing(self):
+        (job,) = overview(self.store)
+        lost = [hour for span in job.lost for hour in range(span.first.hour, span.last.hour + 1)]
+        return sorted([*lost, *(slot.hour for slot in job.failed_slots)])
+
+
+@pytest.fixture
+def crash(capsys):
+    with ExitStack() as stack:
+        yield partial(Crash, stack, capsys)
+
+
+@both_kinds
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+@pytest.mark.parametrize(
+    ("words", "done", "missing"),
+    [
+        (["rerun", "job"], [3, 5], [4]),
+        (["rerun", "job", "04:00:00Z"], [3, 4], [5]),
+        (["rerun", "job", "03:00:00Z"], [3], [4, 5]),
+        (["run", "job"], [3, "extra"], [4, 5]),
+        (["rerun", "--missing", "--yes"], [3, 4, 5], []),
+    ],
+)
+def test_command_continues_the_dead_run_first(crash, kind, overlap, words, done, missing):
+    site = crash(kind, overlap=overlap)
+    assert (site.done, site.missing) == ([], [4, 5])
+    site.command(*words)
+    site.simulation.advance(minutes=5)
+    assert (site.done, site.missing) == (done, missing)
+    assert not site.store.job_states(["job"], 0, 1)["job"].facts.run_requests
+
+
+@both_kinds
+@pytest.mark.parametrize(
+    ("words", "done", "missing"),
+    [
+        (["rerun", "job"], [5], [3, 4]),
+        (["rerun", "job", "03:00:00Z"], [3], [4, 5]),
+        (["run", "job"], ["extra"], [3, 4, 5]),
+        (["rerun", "--missing", "--yes"], [3, 4, 5], []),
+        (["rerun", "--missing", "--yes", "--detach"], [3, 4, 5], []),
+    ],
+)
+def test_dead_run_without_attempts_is_closed(crash, kind, words, done, missing):
+    site = crash(kind, max_attempts=1)
+    site.command(*words)
+    site.simulation.advance(minutes=5)
+    assert (sorted(site.done), site.missing) == (done, missing)
+
+
+@both_kinds
+@pytest.mark.parametrize("max_attempts", [1, 3])
+@pytest.mark.parametrize(
+    "options", [{}, {"plain": True}, {"covers_missed": True}, {"covers_missed": True, "overlap": "allow"}]
+)
+def test_repair_makes_the_calls_of_its_plan(crash, kind, max_attempts, options):
+    site = crash(kind, max_attempts=max_attempts, **options)
+    result = json.loads(site.command("rerun", "--missing", "--yes", "--json"))
+    site.simulation.advance(minutes=5)
+    assert result["plan"][0]["calls"] == result["done"] == len(site.done)
+    assert site.missing == []
+
+
+@both_kinds
+def test_continued_run_is_the_rerun_of_a_function_without_ctx(crash, kind):
+    site = crash(kind, plain=True)
+    assert "Continuing the interrupted run" in site.command("rerun", "job")
+    site.simulation.advance(minutes=5)
+    assert site.done == ["call"]
+    assert 5 not in site.missing
+
+
+@both_kinds
+@pytest.mark.parametrize("max_attempts", [1, 3])
+@pytest.mark.parametrize("words", [["rerun", "job", "04:00:00Z"], ["rerun", "--missing", "--yes"]])
+def test_crash_inside_a_rerun_does_its_slot_once(crash, kind, max_attempts, words):
+    site = crash(kind, max_attempts=max_attempts)
+    site.command("rerun", "job", "03:00:00Z")
+    site.crashes = True
+    site.store.rerun("job", "04:00:00Z")
+    site.restart_at(6)
+    site.command(*words)
+    site.simulation.advance(minutes=5)
+    assert (site.done.count(4), 4 in site.missing) == (1, False)
+
+
+@both_kinds
+@pytest.mark.parametrize("words", [["rerun", "job"], ["run", "job"], ["rerun", "--missing", "--yes"]])
+def test_slot_during_the_continued_run_is_lost(crash, kind, words):
+    site = crash(kind)
+    site.duration = 15 * 60
+    site.command(*words)
+    assert (site.done[0], 6 in site.missing) == (3, True)
+
+
+@both_kinds
+def test_refusal_for_lack_of_an_instance_leaves_the_dead_run_alone(crash, kind):
+    site = crash(kind)
+    site.scheduler.stop()
+    with pytest.raises(StoreError):
+        site.store.rerun("job", wait=1)
+    site.simulation.start()
+    site.simulation.advance(minutes=5)
+    assert (site.done, [run.status for run in site.store.runs("job")]) == ([], ["running"])
