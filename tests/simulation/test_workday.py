@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.simulation.workday.runner import run_day
-from tests.support.releases import RELEASE_0_7, extract_release
+from tests.support.releases import RELEASE_0_7, RELEASE_0_8, extract_release
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -26,6 +26,12 @@ def assert_days_pass(backend, seeds, new_store):
 )
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
+
+
+@pytest.mark.extended_except(seed=[4_001, 4_002, 4_003])
+@pytest.mark.parametrize("seed", [4_000, 4_001, 4_002, 4_003, 4_008])
+def test_work_survives_crashes_changes_and_hung_reruns(seed):
+    assert_days_pass("memory", [seed], new_store=list)
 
 
 @pytest.mark.long
@@ -50,6 +56,10 @@ def test_digest_depends_on_the_actions_but_not_on_the_process():
         ("memory", 2_000, 20),
         ("memory", 3_000, 10),
         ("memory", 3_010, 10),  # The last of these fills a list.
+        ("memory", 4_004, 20),
+        ("sqlite", 4_024, 4),
+        ("redis", 4_032, 4),
+        ("postgres", 4_040, 4),
         ("sqlite", 3_020, 2),
         ("redis", 3_022, 2),
         ("postgres", 3_024, 2),
@@ -98,4 +108,26 @@ def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
 )
 def test_defect_of_release_0_7_is_detected(seed, pattern, tmp_path):
     _, violations = run_day(seed, package_root=extract_release(RELEASE_0_7, tmp_path))
+    assert any(re.match(pattern, str(violation)) for violation in violations), violations
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("seed", "pattern"),
+    [
+        pytest.param(4_008, r"L24: .* of export$", id="crash loop uses up the attempts of a job in code"),
+        pytest.param(4_000, r"L24: .* of sync:export$", id="crash loop uses up the attempts of a stored job"),
+        pytest.param(4_004, r"L24: .* of sync:export-\d+$", id="crash loop uses up the attempts of one-offs"),
+        pytest.param(4_001, r"L25: .* for report .* refused behind the dead run", id="rerun is refused after a crash"),
+        pytest.param(4_001, r"L25: .* for mail:steady .* refused behind the dead", id="run is refused after a crash"),
+        pytest.param(4_049, r"L25: the repair .* exited with 1, and left", id="repair leaves a run without attempts"),
+        pytest.param(4_005, r"S45: the displaced slots .* vanished", id="slot during a continued run is not listed"),
+        pytest.param(4_002, r"S42: .* of report as paused without", id="slot just before a pause vanishes"),
+        pytest.param(4_034, r"S42: .* of client.* of sync:steady without", id="slot just before an edit vanishes"),
+        pytest.param(4_034, r"S42: .* of web.* of report without", id="slot just before a deploy vanishes"),
+        pytest.param(4_003, r"S46: `rerun mail:steady` .* still hung", id="rerun without a slot repeats a hung call"),
+    ],
+)
+def test_defect_of_release_0_8_is_detected(seed, pattern, tmp_path):
+    _, violations = run_day(seed, package_root=extract_release(RELEASE_0_8, tmp_path))
     assert any(re.match(pattern, str(violation)) for violation in violations), violations

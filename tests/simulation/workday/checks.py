@@ -11,17 +11,17 @@ from tests.simulation.workday import workers
 from tests.simulation.workday.alert_checks import check_alerts
 from tests.simulation.workday.client_checks import check_clients
 from tests.simulation.workday.day import POLL_MS, START_UP_MS, TRIED, source_of
-from tests.simulation.workday.ledger import blocking_attempts, check_ledger, listed_slots
+from tests.simulation.workday.ledger import blocking_attempts, check_ledger, displaces_since_ms, listed_slots
 from tests.simulation.workday.list_checks import check_list
 from tests.simulation.workday.plan import (
     CODE,
     DEFAULT_MAX_LATE_MS,
     HEARTBEAT_MS,
-    JUST_DUE_MS,
     LEASE_MS,
     RECORDING_MS,
     Definition,
 )
+from tests.simulation.workday.recovery_checks import check_crash_loops, check_recovery
 from tests.simulation.workday.work_checks import check_work
 from tests.support.history import Violation
 
@@ -73,12 +73,13 @@ def check_day(day):
         violations += check_work(day, job)
         violations += check_list(day, job)
         violations += check_clients(day, job)
+        violations += check_recovery(day, job)
         violations += check_alerts(day, job)
     for job in day.holdings:
         violations += _check_refusals(day, job)
         violations += _check_history(day, job)
         violations += _check_pauses(day, job)
-    return [*violations, *_check_worker_limits(day)]
+    return [*violations, *_check_worker_limits(day), *check_crash_loops(day)]
 
 
 # Which slots were due
@@ -140,16 +141,9 @@ def _stored_slots(day):
             later = editions[index + 1 :]
             last_ms = later[0].since_ms if later else day.end_ms
             for slot_ms in edition.definition.slots(edition.since_ms + 1, last_ms):
-                ends_ms = [one.began_ms for one in later if _replaces(one, edition, slot_ms)]
+                ends_ms = [one.began_ms for one in later if not one.definition.has_slot(slot_ms)]
                 ends_ms += [at_ms for at_ms in deletions_ms if at_ms >= edition.since_ms]
                 yield Slot(job, slot_ms, edition.definition, min([*ends_ms, _next_pause_ms(day, job, slot_ms)]))
-
-
-def _replaces(new, old, slot_ms):
-    """Return whether an edition lacks a slot, or is denser and already has a later slot while this one is just due."""
-    interval_ms = new.definition.interval_ms
-    has_later_slot = 0 < interval_ms < old.definition.interval_ms and slot_ms + interval_ms <= new.since_ms
-    return not new.definition.has_slot(slot_ms) or (has_later_slot and new.began_ms - slot_ms <= JUST_DUE_MS)
 
 
 # What became of them
@@ -182,11 +176,11 @@ def _check_slot(day, slot):
 
 
 def _is_listed_as_displaced(day, slot):
-    """Return whether a slot is lost because a rerun or an extra run had a live lease at its time."""
+    """Return whether a slot is lost because a run that displaces slots had a live lease at its time."""
     if not day.is_recorded_as_lost(slot.job, slot.at_ms):
         return False
     attempts = blocking_attempts(day, slot.job, slot.at_ms, slot.at_ms, slot.at_ms)
-    return any(day.first_win(slot.job, attempt.slot_ms).reason == "manual" for attempt in attempts)
+    return any(displaces_since_ms(day, attempt, slot.definition) is not None for attempt in attempts)
 
 
 def _overtaken_ms(day, slot):
@@ -198,10 +192,10 @@ def _overtaken_ms(day, slot):
 
 
 def _revival_ms(day, slot):
-    """Return when a run renewed a lease that had expired before the slot. That run continues, and the slot is lost."""
+    """Return when a run renewed an expired lease. That run continues, and the slots since its start are lost."""
     attempts = () if slot.definition.may_overlap else day.entries("attempt", slot.job)
-    gaps = [(earlier[1], later[0]) for attempt in attempts for earlier, later in pairwise(attempt.leases)]
-    return min((until_ms for since_ms, until_ms in gaps if since_ms < slot.at_ms <= until_ms), default=math.inf)
+    renewals_ms = [lease[0] for attempt in attempts if attempt.at_ms < slot.at_ms for lease in attempt.leases[1:]]
+    return min((at_ms for at_ms in renewals_ms if at_ms >= slot.at_ms), default=math.inf)
 
 
 def _end_of_hold_ms(day, slot):
@@ -249,7 +243,7 @@ def _witness(day, slot):
 def _discarding_edit(day, slot):
     """Return the put that replaced the schedule of a stored job when this slot was overdue, if there is one."""
     edits = [one for one in day.editions.get(slot.job, ()) if one.began_ms == slot.withdrawn_ms]
-    if not edits or slot.withdrawn_ms - slot.at_ms <= JUST_DUE_MS:
+    if not edits or slot.withdrawn_ms <= slot.at_ms:
         return None
     runs = [run for run in day.entries("run", slot.job) if run.slot_ms < slot.at_ms <= _end_of_run(day, run)]
     return None if runs else edits[0]  # The slot may have overlapped that run.

@@ -182,6 +182,19 @@ class Clients:
     def detached_repair(self, action):
         self.repair(action, "--detach")
 
+    def complete_repair(self, action):
+        """Fix a job and repair it once. Log what the operator saw before, and how the command ended."""
+        world, job = self._world, action.job
+        world.fixed_jobs.add(job)
+        census = take_census(world)[job]
+        arguments = ("rerun", job, "--missing", "--yes")
+
+        def repair(store):
+            exit_code = _run_command(store, *arguments)
+            world.log("complete_repair", job=job, census_ms=census["at_ms"], exit_code=exit_code)
+
+        self._call("command", repair, job=job, arguments=arguments)
+
     def repeat_repair(self, action):
         """Fix a job and repair it several times. Count its missing slots whenever no rerun or failure is pending."""
         world, job = self._world, action.job

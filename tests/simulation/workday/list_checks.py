@@ -5,8 +5,8 @@ Each slot that the due time has passed must be in one of these states at each ce
 - Its work is done.
 - It is listed: as lost, as failed, as an unfinished run or as a queued rerun.
 - An operator has dismissed it.
-- It was skipped by a pause, or behind another slot's work. A rerun or an extra run excuses only the second and later
-  slots that come due during it.
+- It was skipped by a pause, or behind another slot's work. A rerun, an extra run and a dead run that is continued
+  after a downtime excuse only the second and later slots that come due during them.
 - A warning has named it as dropped.
 
 This covers the jobs that keep one schedule all day. `ledger` follows the others through their changes.
@@ -17,7 +17,7 @@ from collections import defaultdict
 from itertools import pairwise
 
 from tests.simulation.workday.day import work_of
-from tests.simulation.workday.ledger import blocking_attempts, is_skipped_by_pause
+from tests.simulation.workday.ledger import blocking_attempts, displaces_since_ms, is_skipped_by_pause
 from tests.simulation.workday.plan import LEASE_MS, RECORDING_MS, Definition
 from tests.simulation.workday.work_checks import client_of, dismissed_slots
 from tests.support.history import Violation
@@ -119,10 +119,14 @@ class _Account:
         day, job, interval_ms = self._day, self._job, self._definition.interval_ms
         if day.first_win(job, slot_ms) is not None:
             return False
-        return is_skipped_by_pause(day, job, slot_ms, now_ms) or any(
-            day.first_win(job, attempt.slot_ms).reason != "manual" or attempt.slot_ms < slot_ms - interval_ms
-            for attempt in blocking_attempts(day, job, slot_ms, slot_ms + interval_ms, now_ms)
-        )
+        if is_skipped_by_pause(day, job, slot_ms, now_ms):
+            return True
+        for attempt in blocking_attempts(day, job, slot_ms, slot_ms + interval_ms, now_ms):
+            since_ms = displaces_since_ms(day, attempt, self._definition)
+            is_first_displaced = since_ms is not None and slot_ms - interval_ms <= since_ms <= slot_ms
+            if not is_first_displaced:
+                return True
+        return False
 
 
 def listed_in(census, definition):
@@ -134,17 +138,22 @@ def listed_in(census, definition):
 
 
 def _check_held_work(day, job):
-    """Check that a bulk command reruns no slot that was cancelled or hung when the command began."""
+    """Check that a bulk command reruns no slot that was cancelled or hung when the command began.
+
+    A rerun without a slot may choose a cancelled one, but not a hung one.
+    """
     attempts = day.entries("attempt", job)
     runs = {run.slot_ms: run for run in day.entries("run", job)}
     for rerun in (attempt for attempt in attempts if attempt.rerun_of_ms is not None):
         client = client_of(day, rerun)
-        if client is None or client.method != "command":
+        if client is None or client.method not in ("command", "rerun_latest"):
             continue
-        subject = f"`{' '.join(client.arguments)}` reran slot {rerun.rerun_of_ms} of {job} at {rerun.at_ms}"
+        is_bulk = client.method == "command"
+        command = " ".join(client.arguments) if is_bulk else f"rerun {job}"
+        subject = f"`{command}` reran slot {rerun.rerun_of_ms} of {job} at {rerun.at_ms}"
         tries = [one for one in attempts if work_of(one) == rerun.rerun_of_ms and one.slot_ms < rerun.slot_ms]
         last = runs.get(tries[-1].slot_ms) if tries else None
-        if last and _is_cancelled(last) and (last.ended_ms or math.inf) < client.at_ms:
+        if is_bulk and last and _is_cancelled(last) and (last.ended_ms or math.inf) < client.at_ms:
             yield Violation("S46", f"{subject}, although its last try was cancelled")
         for call in day.entries("call", job):
             if call.seen_slot_ms == rerun.rerun_of_ms and _was_known_as_hung(day, call, client.at_ms, rerun.at_ms):

@@ -10,8 +10,8 @@ HEARTBEAT_MS = 2_000
 DEFAULT_MAX_LATE_MS = 60_000
 RECORDING_MS = 10_000
 """The time that an instance gets to record a slot that it has given up."""
-JUST_DUE_MS = 10_000
-"""A new schedule or a pause may skip a slot that is at most this old without listing it."""
+JITTER_MS = 1_500
+"""The longest default jitter, and the claim's way to the store. A pause covers a slot that is at most this old."""
 REQUEST_WAIT_MS = 15_000
 """How long a client waits for a requested run."""
 ACTIONS_END_MS = 240_000
@@ -30,8 +30,12 @@ FIRST_SMALL_SEED = 2_000
 """From this seed on, days are small instead: one instance, a short history, and one incident after another."""
 FIRST_LIST_SEED = 3_000
 """From this seed on, the incidents of small days put work on the list of missing work, or could take it off."""
+FIRST_RECOVERY_SEED = 4_000
+"""From this seed on, each day repeats one kind of incident: crash loops, kills, changes after a slot or hung reruns."""
+RECOVERY_INTERVAL_MS = 40_000
+"""The interval of the jobs on those days, which time their incidents by the slots."""
 CENSUS_INTERVAL_MS = 14_300
-"""How often those days log the list. Other days do so only in the evening."""
+"""How often the days from `FIRST_LIST_SEED` on log the list. Other days do so only in the evening."""
 FULL_HISTORY = 10_000
 MAX_LAG_MS = 12_000
 """A held or duplicated request reaches the store at most this late."""
@@ -133,6 +137,8 @@ class Plan:
 
 
 def make_plan(seed: int) -> Plan:
+    if seed >= FIRST_RECOVERY_SEED:
+        return _crash_loop_day(seed) if seed % 4 == 0 else _recovery_day(seed)
     if seed >= FIRST_LIST_SEED:
         return _list_day(seed)
     return _small_day(seed) if seed >= FIRST_SMALL_SEED else _busy_day(seed)
@@ -527,3 +533,118 @@ def _repeated_repairs(rng: Random, program: Program, job: str, at_ms: int) -> li
     """Lose a few slots of the slow job, and repair it several times."""
     downtime = Action("stop_program", at_ms, program.name, duration_ms=30_000)
     return [downtime, Action("repeat_repair", at_ms + 60_000, job="slow", count=2)]
+
+
+# Days of recovery
+
+
+def _crash_loop_day(seed: int) -> Plan:
+    """Return a day on which each run of a job kills its instance, and every restart of it, beside healthy instances.
+
+    The job is in code, stored and recurring, or a series of one-offs. A run has the time for all its attempts.
+    """
+    rng = Random(f"crash-loop-{seed}")
+    recurring = Definition(60_000, start_ms=10_000, work_ms=8_000)
+    slots_ms = recurring.slots(0, 10 * recurring.interval_ms)
+    kind = ("code", "stored", "one-offs")[seed // 4 % 3]
+    in_code = {"export": recurring} if kind == "code" else {}
+    program = Program("web", 4, 2, in_code, {"sync": None})
+    job = "export" if kind == "code" else "sync:export"
+    actions = [Action("put_job", 0, job=job, definition=recurring)] if kind == "stored" else []
+    for slot_ms in slots_ms:
+        if kind == "one-offs":
+            job = f"sync:export-{slot_ms}"
+            actions.append(Action("put_job", slot_ms - 5_000, job=job, definition=Definition(0, 5_000, 8_000)))
+        restart_ms = rng.choice((200, 1_000, 3_000))
+        actions.append(Action("crash_loop", slot_ms - 1_000, program.name, job, duration_ms=restart_ms))
+    return Plan(seed, (program,), tuple(actions), failure_rate=0, styles=("abortable", "checkpoint"))
+
+
+def _recovery_day(seed: int) -> Plan:
+    """Return a day with one incident for each job. The seed selects the kind of all but one of them."""
+    rng = Random(f"recovery-{seed}")
+    kinds = (_kill_and_downtime, _change_after_slot, _hung_rerun)
+    incidents = [kinds[seed % 4 - 1]] * 3 + [rng.choice(kinds)]
+    jobs = rng.sample(("report", "export", "sync:steady", "mail:steady"), 4)
+    program = Program("web", rng.choice((1, 1, 2)), 6, {}, dict.fromkeys(("sync", "mail", "digest")))
+    actions = []
+    slot_ms = RECOVERY_INTERVAL_MS
+    for incident, job in zip(incidents, jobs, strict=True):
+        definition, of_incident = incident(rng, program, job, slot_ms)
+        if ":" in job:
+            actions.append(Action("put_job", 1_000, job=job, definition=definition))
+        else:
+            program.jobs[job] = definition
+        actions += of_incident
+        end_ms = max(action.at_ms + action.duration_ms for action in of_incident)
+        slot_ms = definition.slots(end_ms + 20_000, end_ms + HOUR_MS)[0]
+    return Plan(
+        seed,
+        (program,),
+        tuple(sorted(actions, key=lambda action: action.at_ms)),
+        history_size=rng.choice((3, 10, FULL_HISTORY)),
+        failure_rate=rng.choice((0, 0, 0.2)),
+        styles=("abortable", "checkpoint", "plain"),
+    )
+
+
+def _kill_and_downtime(rng: Random, program: Program, job: str, slot_ms: int) -> tuple[Definition, list[Action]]:
+    """Kill all instances inside a run, and start them after the next slot. An operator then asks for a run.
+
+    With a limit, that slot is lost and nothing replaces the dead run. A long run is still going at the following slot.
+    """
+    definition = Definition(
+        RECOVERY_INTERVAL_MS,
+        work_ms=rng.choice((5_000, 5_000, 26_000)),
+        limit_ms=rng.choice((4_000, 4_000, 4_000, None)),
+        max_attempts=rng.choice((None, None, 1)),
+    )
+    kill_ms = slot_ms + rng.randrange(1_500, 4_500)
+    restart_ms = slot_ms + RECOVERY_INTERVAL_MS + rng.randrange(6_000, 16_000)
+    request = rng.choice(("run_now", "rerun", "rerun_latest", "complete_repair", "complete_repair", "detached_repair"))
+    calm_ms = 3 * definition.work_ms  # The next incident leaves this long for the runs that follow from the request.
+    return definition, [
+        Action("crash_program", kill_ms, program.name, duration_ms=restart_ms - kill_ms),
+        Action(request, restart_ms + rng.randrange(5_000, 9_000), job=job, duration_ms=calm_ms),
+    ]
+
+
+def _change_after_slot(rng: Random, program: Program, job: str, slot_ms: int) -> tuple[Definition, list[Action]]:
+    """Pause a job or change its schedule while a slot waits: for its jitter, for a worker or for an instance."""
+    definition = Definition(RECOVERY_INTERVAL_MS, work_ms=1_500, limit_ms=rng.choice((None, None, 15_000)))
+    changed = replace(definition, interval_ms=rng.choice((25_000, 30_000, 100_000)))
+    obstacle = rng.choice(("jitter", "workers", "workers", "downtime", "downtime"))
+    at_ms = slot_ms + (rng.randrange(-300, 700) if obstacle == "jitter" else rng.randrange(1_500, 9_000))
+    own_kinds = ("put_job", "pause_handler", "timed_pause_of_handler") if ":" in job else ("deploy", "deploy")
+    kind = rng.choice(("pause", "pause", "timed_pause", "reschedule", *own_kinds))
+    duration_ms = rng.choice((3_000, 15_000, 50_000))
+
+    if kind == "deploy" and obstacle == "downtime":
+        return definition, [Action("stop_and_deploy", slot_ms - 3_000, program.name, job, changed, at_ms - slot_ms)]
+    if kind == "deploy":
+        actions = [Action(kind, at_ms, program.name, job, changed)]
+    elif kind in DEFINING_ACTIONS:
+        actions = [Action(kind, at_ms, None, job, changed, duration_ms)]
+    else:
+        actions = [Action(kind, at_ms, job=job, duration_ms=duration_ms)]
+    if obstacle == "downtime":
+        actions.append(Action("stop_program", slot_ms - 3_000, program.name, duration_ms=15_000))
+    elif obstacle == "workers":
+        long_run, count = Definition(0, work_ms=18_000), program.hosts * program.workers
+        actions.append(Action("put_batch", slot_ms - 6_000, None, f"digest:{slot_ms}-", long_run, 18_000, count))
+    return definition, actions
+
+
+def _hung_rerun(rng: Random, program: Program, job: str, slot_ms: int) -> tuple[Definition, list[Action]]:
+    """Let a slot fail and its rerun hang. An operator tries again while it hangs, and after it has returned."""
+    attempts = rng.choice((None, 1, 1))
+    definition = Definition(RECOVERY_INTERVAL_MS, work_ms=1_500, max_runtime_ms=8_000, max_attempts=attempts)
+    first = rng.choice(("detached_repair", "rerun_latest"))
+    second = rng.choice(("repair", "detached_repair", "rerun_all_failures", "rerun_latest"))
+    return definition, [
+        Action("break_job", slot_ms - 1_000, job=job, duration_ms=5_000),
+        Action("hang", slot_ms + 8_000, job=job, duration_ms=75_000),
+        Action(first, slot_ms + 9_000, job=job),
+        Action(second, slot_ms + rng.randrange(50_000, 70_000), job=job),
+        _bulk_repair(rng, job, slot_ms + 95_000),
+    ]

@@ -41,6 +41,7 @@ MAX_DRAIN_MS = 2_000_000
 INSTANCE_LATENCY_S = 0.02
 EVENING_WORK_MS = 50
 MAX_WAIT_FOR_CALL_MS = 25_000
+MAX_WAIT_FOR_TAKEOVER_MS = LEASE_MS + 3 * HEARTBEAT_MS
 
 
 class HandlerError(Exception):
@@ -143,7 +144,7 @@ class Instance:
             return
         if fails and not self._world.is_evening:
             raise HandlerError
-        call["has_returned"] = True
+        call["has_returned"] = not self.crashed  # A killed process would not have come this far.
 
     def _on_event(self, event):
         if event.name not in ("start", "success", "failed"):
@@ -191,13 +192,16 @@ class Actions:
             self._world.log("action", text=str(action))
             getattr(self if hasattr(self, action.kind) else self._clients, action.kind)(action)
 
-    def _wait_for_call(self, job):
+    def _wait_for_call(self, job, wait_ms=MAX_WAIT_FOR_CALL_MS):
+        """Return the job's next `call` entry, or None if it does not come in time."""
         journal = self._world.journal
-        for _ in range(MAX_WAIT_FOR_CALL_MS // 200):
+        for _ in range(wait_ms // 200):
             seen = len(journal)
             sleep_ms(200)
-            if any(entry["kind"] == "call" and entry["job"] == job for entry in journal[seen:]):
-                return
+            for entry in journal[seen:]:
+                if entry["kind"] == "call" and entry["job"] == job:
+                    return entry
+        return None
 
     def _start_instance(self, program):
         instance = Instance(self._world, self._programs[program], f"{program}-{next(self._numbers)}")
@@ -256,6 +260,23 @@ class Actions:
         sleep_ms(action.duration_ms)
         self._start_instance(action.program)
 
+    def crash_loop(self, action):
+        """Kill the instance that next calls a job, and each of its restarts that takes the run over."""
+        rng = Random(f"{self._world.plan.seed}-{action.at_ms}")
+        instances = self._instances[action.program]
+        call = self._wait_for_call(action.job)
+        while call is not None:
+            sleep_ms(rng.randrange(500, 5_000))
+            runner = next(instance for instance in instances if instance.name == call["instance"])
+            self._world.log("crash_in_loop", job=action.job, slot_ms=call["slot_ms"], instance=runner.name)
+            instances.remove(runner)
+            runner.crash()
+            sleep_ms(action.duration_ms)
+            self._start_instance(action.program)
+            call = self._wait_for_call(action.job, MAX_WAIT_FOR_TAKEOVER_MS)
+            if call is not None and call["instance"] != instances[-1].name:
+                return
+
     def restart(self, action):
         self._instances[action.program].pop(0).stop()
         sleep_ms(action.duration_ms)
@@ -278,6 +299,10 @@ class Actions:
             self._start_instance(action.program)
             sleep_ms(3_000)
             self._instances[action.program].pop(0).stop()
+
+    def stop_and_deploy(self, action):
+        self._change_code(action)
+        self.stop_program(action)
 
     def replace(self, action):
         """Change a job with `replace=True`. That also affects the other schedulers of a process, so there is none."""

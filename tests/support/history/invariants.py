@@ -67,8 +67,10 @@ INVARIANTS = {
     "S43": "A slot leaves the list of lost slots only when a rerun has done its work or an operator has dismissed it.",
     "S44": "A slot never runs twice at once, and is not rerun after its work is done unless an operator names it.",
     "S45": "Each slot has succeeded, is listed, was dismissed, was skipped by a pause or behind another slot's work, "
-    "or was dropped with a warning. The first slot during a rerun or an extra run is not skipped.",
-    "S46": "A bulk repair reruns no slot whose last try was cancelled, or whose call is known to hang.",
+    "or was dropped with a warning. The first slot during a rerun, an extra run or a run that is continued after a "
+    "downtime is not skipped.",
+    "S46": "A bulk repair reruns no slot whose last try was cancelled, or whose call is known to hang. A rerun "
+    "without a slot does not choose a hung one either.",
     "S47": "While its calls succeed, a repair does not make a job's list of missing work longer.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
@@ -95,4 +97,7 @@ INVARIANTS = {
     "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed. A failed "
     "extra run and a cancelled run need nothing, and a one-off needs one success after its time. Once a "
     "recurring job has become a one-off, its earlier failures need no rerun.",
+    "L24": "Healthy instances get an attempt of most runs that kill an instance and each of its restarts.",
+    "L25": "A dead run that no instance has taken over keeps no request from starting. One repair does its work and "
+    "that of the lost slots.",
 }
