@@ -36,10 +36,12 @@ class WatchedSite(Site):
         self.packages = folder / "next_release"
         self.environment["PYTHONPATH"] = f"{self.packages}{os.pathsep}{self.environment['PYTHONPATH']}"
         self.environment["WORK_LEFT"] = "0.3"
+        self.usual_warning = None  # A part of a warning that the scenario causes on any release of the host.
 
     def warnings(self):
         """Return leaselib's warnings and errors, as facts with a `pid` and a `text`."""
-        return [fact for fact in self.facts("log") if fact["level"] >= logging.WARNING]
+        warnings = [fact for fact in self.facts("log") if fact["level"] >= logging.WARNING]
+        return [fact for fact in warnings if self.usual_warning is None or self.usual_warning not in fact["text"]]
 
     def instances(self):
         """Return the IDs of the processes in which a scheduler has started."""
@@ -79,6 +81,7 @@ class Entry:
     change: Rename
     scenario: Scenario
     warning: str | None = field(default=None, kw_only=True)  # A part of the one warning. None allows no warning.
+    consequence: str | None = field(default=None, kw_only=True)  # A part of the usual report of what is then lost.
     error: str | None = field(default=None, kw_only=True)  # For a driver: a part of the error that ends the program.
     quick: bool = field(default=False, kw_only=True)  # Whether `.ci/run` tests it.
     retired: bool = field(default=False, kw_only=True)  # leaselib does without the name, so the table omits it.
@@ -93,6 +96,7 @@ def check(entry, folder):
     if entry.error is not None:
         _check_clear_error(site, entry)
         return
+    site.usual_warning = entry.consequence
     has_held = entry.scenario.run(site, entry.scenario.command)
     warnings = site.warnings()
     assert has_held or warnings, "The guarantee was lost silently."

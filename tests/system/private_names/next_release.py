@@ -37,7 +37,8 @@ class Rename(NamedTuple):
         origin = Path(spec.origin)
         root = origin.parent if spec.submodule_search_locations else origin
         if not (folder / root.name).exists():  # An earlier change may have installed it.
-            (folder / root.name).symlink_to(root)
+            for path in (root, *root.parent.glob(f"{package}.libs")):  # An extension module loads libraries from there.
+                (folder / path.name).symlink_to(path)
         changed_files = 0
         for source in root.rglob("*.py") if root.is_dir() else [root]:
             relative = source.relative_to(root.parent)
