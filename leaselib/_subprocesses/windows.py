@@ -19,9 +19,13 @@ JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE = 0x2000
 BASIC_ACCOUNTING_INFORMATION = 1
 EXTENDED_LIMIT_INFORMATION = 9
 KILLED_STATUS = 1
+PROCESS_TERMINATE = 0x1
+PROCESS_SET_QUOTA = 0x100
+PROCESS_SUSPEND_RESUME = 0x800
 
 _kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
 _kernel32.CreateJobObjectW.restype = wintypes.HANDLE
+_kernel32.OpenProcess.restype = wintypes.HANDLE
 _ntdll = ctypes.WinDLL("ntdll")
 
 
@@ -70,11 +74,8 @@ class ProcessGroup:
         # The process starts suspended, so that it cannot create a child before it belongs to the job.
         flags = CREATE_SUSPENDED | subprocess.CREATE_NEW_PROCESS_GROUP
         self.process = subprocess.Popen(args, creationflags=flags, **options)  # noqa: S603
-        handle = wintypes.HANDLE(int(vars(self.process)["_handle"]))
         try:
-            _check(_kernel32.AssignProcessToJobObject(self._job, handle))
-            if status := _ntdll.NtResumeProcess(handle):
-                raise ctypes.WinError(_ntdll.RtlNtStatusToDosError(status))
+            _assign_and_resume(self.process.pid, self._job)
         except OSError:
             self.process.kill()
             raise
@@ -101,6 +102,18 @@ class ProcessGroup:
             _kernel32.QueryInformationJobObject(self._job, BASIC_ACCOUNTING_INFORMATION, ctypes.byref(info), size, None)
         )
         return not info.ActiveProcesses
+
+
+def _assign_and_resume(pid: int, job: wintypes.HANDLE) -> None:
+    rights = PROCESS_TERMINATE | PROCESS_SET_QUOTA | PROCESS_SUSPEND_RESUME
+    process = wintypes.HANDLE(_kernel32.OpenProcess(rights, False, pid))
+    _check(process.value)
+    try:
+        _check(_kernel32.AssignProcessToJobObject(job, process))
+        if status := _ntdll.NtResumeProcess(process):
+            raise ctypes.WinError(_ntdll.RtlNtStatusToDosError(status))
+    finally:
+        _kernel32.CloseHandle(process)
 
 
 def _create_job() -> wintypes.HANDLE:
