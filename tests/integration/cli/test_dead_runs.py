@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from leaselib import Every, Scheduler, StoreError, overview
+from leaselib._operations.manual_runs import ManualRuns
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
@@ -116,6 +117,45 @@ def test_repair_makes_the_calls_of_its_plan(crash, kind, max_attempts, options):
     site.simulation.advance(minutes=5)
     assert result["plan"][0]["calls"] == result["done"] == len(site.done)
     assert site.missing == []
+
+
+@both_kinds
+def test_continued_run_is_the_extra_run_of_a_function_without_ctx(crash, kind):
+    site = crash(kind, plain=True)
+    site.command("run", "job")
+    site.simulation.advance(minutes=5)
+    assert site.done == ["call"]
+
+
+@both_kinds
+def test_continued_rerun_of_a_function_without_ctx_repairs_both_slots(crash, kind):
+    site = crash(kind, plain=True)
+    site.command("run", "job")
+    site.crashes = True
+    site.store.rerun("job", "04:00:00Z")
+    site.restart_at(6)
+    site.command("rerun", "job")
+    site.simulation.advance(minutes=5)
+    assert (len(site.done), site.missing) == (2, [5])
+
+
+@both_kinds
+def test_rerun_is_dropped_if_a_repair_does_its_slot_while_it_waits(crash, kind):
+    site = crash(kind)
+    action = ManualRuns(site.store, actor=None, reason="", timeout=10)
+    action.follow = lambda run: site.command("rerun", "--missing", "--yes")
+    with pytest.raises(StoreError, match="has just been rerun"):
+        action.rerun("job", "04:00:00Z", 30)
+    assert site.done == [3, 4, 5]
+
+
+@both_kinds
+def test_caller_learns_of_the_continued_run_and_its_failure(crash, kind, caplog):
+    site = crash(kind)
+    site.duration = "not a duration"
+    site.store.run_now("job")
+    assert "first continues its interrupted run of slot 2031-03-04T03:00" in caplog.text
+    assert "The continued run of slot 2031-03-04T03:00:00.000Z of job 'job' has failed" in caplog.text
 
 
 @both_kinds

@@ -99,7 +99,7 @@ def test_single_year_is_found_from_any_time() -> None:
         ({"minute": range(10**9)}, "too long"),
         ({"expression": "0," * 500_000 + "0 * * * *"}, "too long"),
         ({"day_of_week": "mon"}, "Use weekday"),
-        ({"hours": 9}, "Did you mean 'hour'"),
+        ({"hours": 9}, r"use cron\(hour=5\)"),
         ({"hour": 9, "start": date(2026, 1, 1)}, "has no time zone"),
         ({"hour": 9, "start": NEW_YEAR, "end": NEW_YEAR - timedelta(1)}, "is before start"),
         ({"hour": 9, "start": NEW_YEAR, "end": NEW_YEAR + timedelta(hours=8)}, "no slot between"),
