@@ -51,7 +51,7 @@ def test_digest_depends_on_the_actions_but_not_on_the_process():
         ("memory", 1_000, 5),
         ("memory", 1_005, 5),
         ("memory", 1_610, 1),  # A dismissal overtakes a rerun, and a job with a failed slot becomes a one-off.
-        ("memory", 1_615, 1),  # A job becomes a one-off whose time lies between two lost slots.
+        ("memory", 1_615, 1),  # A one-off's time lies between two lost slots, and a late takeover passes a waiting one.
         ("memory", 1_644, 1),  # A denser schedule replaces a slot that is just due.
         ("memory", 2_000, 20),
         ("memory", 3_000, 10),
