@@ -1,4 +1,4 @@
-"""Commands that cannot outlive their lease: `ctx.run`, `ctx.call` and crontab files.
+"""Commands that cannot outlive their lease: `ctx.run` and `ctx.call`.
 
     instance                guard process                  command
     `supervisor` ---------> `guard` ---------------------> a session (`posix`) or a job object (`windows`)
