@@ -1,5 +1,4 @@
-"""Views of a store, and the background scan that reports overdue jobs and cleans up.
+"""Views of a store for the CLI, the dashboard and metrics. This package only reads.
 
-The views, such as `overview`, `listing` and `history`, only read. The scan also writes: `overdue` records what it has
-reported, `housekeeping` hides and deletes jobs, and `scan` saves their progress.
+Start with `overview`, which builds a `JobView` from a job's record and its instances.
 """

@@ -25,12 +25,12 @@ def caller_is_given_another_run(original, admin, job, *args):
     return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
 
 
-@wrapper("_monitoring.overdue:_is_about_to_catch_up", Workday("L19"))
+@wrapper("_housekeeping.overdue:_is_about_to_catch_up", Workday("L19"))
 def alerts_wait_for_a_catch_up_forever(original, *args):
     return True
 
 
-@wrapper("_monitoring.overdue:_is_news", Workday("L19"))
+@wrapper("_housekeeping.overdue:_is_news", Workday("L19"))
 def every_scan_repeats_its_alerts(original, *args):
     return True
 
@@ -41,14 +41,14 @@ def pauses_do_not_suppress_alerts(original, job, now_ms):
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
 
 
-@wrapper("_monitoring.scan:Scan.update", Workday("S41", first=8))
+@wrapper("_housekeeping.scan:Scan.update", Workday("S41", first=8))
 def housekeeping_ends_pauses(original, scan, updates):
     return original(scan, [(job, {**changes, "paused": None}) for job, changes in updates])
 
 
 edit(
     "housekeeping_uses_a_stale_list_of_instances",
-    "_monitoring.housekeeping:_tidy",
+    "_housekeeping.tidying:_tidy",
     "refresh_fleet=True",
     "refresh_fleet=False",
     FailingTest("unit/monitoring/test_housekeeping.py::test_holder_that_starts_during_the_scan_is_seen"),
@@ -81,7 +81,7 @@ edit(
 )
 edit(
     "housekeeping_does_not_expect_the_pause",
-    "_monitoring.scan:_conditional_update",
+    "_housekeeping.scan:_conditional_update",
     "*_GUARDED_KEYS",
     '*set(_GUARDED_KEYS) - {"paused"}',
     FailingTest(f"{RACE}[scan]"),

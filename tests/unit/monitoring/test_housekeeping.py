@@ -5,10 +5,11 @@ import itertools
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, overview
+from leaselib._housekeeping import expiry, scan
+from leaselib._housekeeping import tidying as housekeeping
+from leaselib._housekeeping.overdue import find_overdue
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.registry import registrations_of
-from leaselib._monitoring import expiry, housekeeping, scan
-from leaselib._monitoring.overdue import find_overdue
 from tests.support.fast_polling import override_timing
 from tests.support.harness import World, spec
 from tests.support.job_records import HOUR, START, job_page

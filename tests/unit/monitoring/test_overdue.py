@@ -11,8 +11,8 @@ from leaselib import (
     MemoryStore,
     Scheduler,
 )
+from leaselib._housekeeping.overdue import find_overdue
 from leaselib._model.metadata import EntryKind, RunKey
-from leaselib._monitoring.overdue import find_overdue
 from leaselib._util.clock import SystemClock, from_ms, to_ms
 from tests.support.fast_polling import override_timing
 from tests.support.instance_info import register_instance, report_progress

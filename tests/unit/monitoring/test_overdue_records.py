@@ -6,9 +6,9 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Every, overview
-from leaselib._monitoring import scan
+from leaselib._housekeeping import scan
+from leaselib._housekeeping.overdue import find_blocked, find_overdue
 from leaselib._monitoring.listing import JobListing
-from leaselib._monitoring.overdue import find_blocked, find_overdue
 from leaselib._util.clock import to_ms
 from tests.support.job_records import HOUR, START, job_page
 

@@ -6,6 +6,8 @@ a job and leaves everything that decides what runs, until the job has been gone 
 
 from __future__ import annotations
 
+from leaselib._housekeeping.expiry import delete_expired_jobs
+from leaselib._housekeeping.scan import BATCH_SIZE, START, Scan, Walk
 from leaselib._model.fleet import Fleet, holders_of, is_registering
 from leaselib._model.metadata import (
     REQUEST_KEY_PREFIX,
@@ -22,8 +24,6 @@ from leaselib._model.run_requests import after_caller_left
 from leaselib._model.unsettled import first_unsettled_ms
 from leaselib._model.views import Instance
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob
-from leaselib._monitoring.expiry import delete_expired_jobs
-from leaselib._monitoring.scan import BATCH_SIZE, START, Scan, Walk
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 
