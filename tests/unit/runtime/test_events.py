@@ -11,10 +11,10 @@ import pytest
 
 import leaselib
 from leaselib import ConfigurationError, Event
+from leaselib._model.exception_text import capture_failure
 from leaselib._model.metadata import LOST_REASONS
-from leaselib._runtime.event_delivery import EventDelivery
-from leaselib._runtime.failures import capture_failure
-from leaselib._runtime.listeners import Listeners
+from leaselib._notifications.event_delivery import EventDelivery
+from leaselib._notifications.listeners import Listeners
 from leaselib._util import threads
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
@@ -213,7 +213,7 @@ def test_long_error_is_truncated_only_in_the_message(listeners, records):
 
 
 def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeypatch, records):
-    monkeypatch.setattr("leaselib._runtime.event_delivery.QUEUE_SIZE", 3)
+    monkeypatch.setattr("leaselib._notifications.event_delivery.QUEUE_SIZE", 3)
     received = []
     called = threading.Event()
     release = threading.Event()

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from leaselib._config.ping_urls import PingURLs
-from leaselib._runtime.ping_backlog import CheckIn, PingBacklog
+from leaselib._notifications.pings.backlog import CheckIn, PingBacklog
 
 WITH_START = PingURLs(start="{job}/start", success="{job}", failed="{job}/fail")
 

@@ -19,8 +19,8 @@ from leaselib._config.ping_urls import PingURLs, ping_urls
 from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import ListEntries
 from leaselib._model.run_input import RunInput
-from leaselib._runtime.ping_request import TransientPingError, send_ping
-from leaselib._runtime.pings import Pings, _retry_delay_s
+from leaselib._notifications.pings.request import TransientPingError, send_ping
+from leaselib._notifications.pings.sending import Pings, _retry_delay_s
 from leaselib._runtime.settings import RuntimeSettings
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
@@ -340,7 +340,7 @@ def test_hanging_request_times_out(monitor, scheduler):
 
 
 def test_full_queue_drops_the_oldest_pings_and_warns_once(monitor, monkeypatch, caplog):
-    monkeypatch.setattr("leaselib._runtime.pings.QUEUE_SIZE", 2)
+    monkeypatch.setattr("leaselib._notifications.pings.sending.QUEUE_SIZE", 2)
     monitor.responses["/0"] = ["hang"]
     pings = Pings()
     for number in range(6):
@@ -405,7 +405,7 @@ scheduler.run_now("child")
 IMPORT_CHECK_PROGRAM = """
 import ssl, sys
 from leaselib import MemoryStore, Scheduler
-from leaselib._runtime import pings
+from leaselib._notifications.pings import sending as pings
 
 Scheduler(MemoryStore(), ping=sys.argv[1] + "/1")
 before = set(sys.modules)

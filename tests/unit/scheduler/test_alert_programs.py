@@ -9,8 +9,8 @@ import pytest
 from leaselib import Every, MemoryStore, Scheduler
 from leaselib._model.metadata import EntryKind
 from leaselib._model.requests import PutEntry
-from leaselib._runtime import alerts
-from leaselib._runtime.alert_ledger import Alert, Ledger
+from leaselib._notifications.alerts import policy as alerts
+from leaselib._notifications.alerts.ledger import Alert, Ledger
 from leaselib._util.clock import to_ms
 from tests.support.alerts import look_for_unsent_alerts, report_presence
 from tests.support.waiting import until

@@ -9,9 +9,9 @@ import pytest
 from flask import Flask, current_app
 
 from leaselib import At, ConfigurationError, Event, Every, Scheduler, StoreError
-from leaselib._runtime import alerts
-from leaselib._runtime.alert_texts import Incident
-from leaselib._runtime.listeners import Listeners
+from leaselib._notifications.alerts import policy as alerts
+from leaselib._notifications.alerts.texts import Incident
+from leaselib._notifications.listeners import Listeners
 from leaselib._util.clock import to_ms
 from leaselib.integrations.flask import Jobs
 from leaselib.stores import MemoryStore

@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 
 from leaselib._config.ping_services import slugify
 from leaselib._config.ping_urls import PingURLs
-from leaselib._runtime.consumer import Consumer
-from leaselib._runtime.ping_backlog import CheckIn, PingBacklog
-from leaselib._runtime.ping_request import PingError, RateLimitError, TransientPingError, send_ping
+from leaselib._notifications.consumer import Consumer
+from leaselib._notifications.pings.backlog import CheckIn, PingBacklog
+from leaselib._notifications.pings.request import PingError, RateLimitError, TransientPingError, send_ping
 from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
