@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Generic, TypeVar
 
-from leaselib._runtime.settings import RuntimeSettings
+from leaselib._notifications.settings import NotificationSettings
 from leaselib._util import threads
 
 Item = TypeVar("Item")
@@ -16,7 +16,7 @@ Item = TypeVar("Item")
 class Consumer(ABC, Generic[Item]):
     """Consumes items one at a time, on a thread that starts on demand. A subclass keeps them under `_changed`."""
 
-    def __init__(self, name: str, settings: RuntimeSettings, changed: threading.Condition | None = None) -> None:
+    def __init__(self, name: str, settings: NotificationSettings, changed: threading.Condition | None = None) -> None:
         self._name = name
         self._changed = changed or settings.condition_factory(settings.lock_factory())
         self._thread: threading.Thread | None = None

@@ -15,7 +15,7 @@ from leaselib._config.ping_urls import PingURLs
 from leaselib._notifications.consumer import Consumer
 from leaselib._notifications.pings.backlog import CheckIn, PingBacklog
 from leaselib._notifications.pings.request import PingError, RateLimitError, TransientPingError, send_ping
-from leaselib._runtime.settings import DEFAULT_SETTINGS, RuntimeSettings
+from leaselib._notifications.settings import DEFAULT_SETTINGS, NotificationSettings
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
 
@@ -37,7 +37,7 @@ def ends_without_runner(event: str, reason: str | None, handler: str | None) -> 
 class Pings:
     """The pings of one instance."""
 
-    def __init__(self, settings: RuntimeSettings = DEFAULT_SETTINGS) -> None:
+    def __init__(self, settings: NotificationSettings = DEFAULT_SETTINGS) -> None:
         self._settings = settings
         self._senders: dict[str, HostSender] = {}
 
@@ -71,7 +71,7 @@ class Pings:
 class HostSender(Consumer[CheckIn]):
     """Sends the pings for one host. Thread-safe."""
 
-    def __init__(self, host: str, settings: RuntimeSettings) -> None:
+    def __init__(self, host: str, settings: NotificationSettings) -> None:
         super().__init__("pings", settings)
         self._host = host
         self._settings = settings
