@@ -8,15 +8,10 @@ from __future__ import annotations
 
 from leaselib._housekeeping.expiry import delete_expired_jobs
 from leaselib._housekeeping.scan import BATCH_SIZE, START, Scan, Walk
+from leaselib._model.decoding import skip_invalid
+from leaselib._model.entries import EntryKind, InstanceInfo, RunKey, short_digest
 from leaselib._model.fleet import Fleet, holders_of, is_registering
-from leaselib._model.metadata import (
-    REQUEST_KEY_PREFIX,
-    EntryKind,
-    InstanceInfo,
-    RunKey,
-    short_digest,
-    skip_invalid,
-)
+from leaselib._model.metadata import REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, dropped, newest_registration, registrations_of
 from leaselib._model.requests import PutEntry

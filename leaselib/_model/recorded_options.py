@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from leaselib._model import registry
-from leaselib._model.metadata import skip_invalid
+from leaselib._model.decoding import skip_invalid
 from leaselib._model.records import JobState
 
 DEFAULT_MAX_ATTEMPTS = 3

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import datetime
 
-from leaselib._model.metadata import HANDLER_PREFIX
+from leaselib._model.entries import HANDLER_PREFIX
 from leaselib._model.records import pause_view
 from leaselib._model.requests import FindJobs, FoundJobs
 from leaselib._model.views import Override

@@ -5,7 +5,7 @@ import math
 from random import Random
 
 from leaselib._core import AttemptState, InstanceState, Timing, WorkerCapacity
-from leaselib._model.metadata import Progress
+from leaselib._model.entries import Progress
 from leaselib._model.records import ClaimResponse
 from leaselib.errors import StoreError
 from tests.simulation.monitor import Monitor

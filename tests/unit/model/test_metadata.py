@@ -5,7 +5,8 @@ import json
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from leaselib._model.metadata import ActionRecord, Progress, RunKey, skip_invalid
+from leaselib._model.decoding import skip_invalid
+from leaselib._model.entries import ActionRecord, Progress, RunKey
 from leaselib._model.records import JobState
 from leaselib.stores._validation import validate_metadata
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler
-from leaselib._model.metadata import EntryKind
+from leaselib._model.entries import EntryKind
 from leaselib._model.requests import PutEntry
 from leaselib._notifications.alerts import policy as alerts
 from leaselib._notifications.alerts.ledger import Alert, Ledger

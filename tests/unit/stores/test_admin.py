@@ -10,7 +10,7 @@ import pytest
 
 from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError, overview
 from leaselib._housekeeping.overdue import find_overdue
-from leaselib._model.metadata import EntryKind, InstanceInfo
+from leaselib._model.entries import EntryKind, InstanceInfo
 from leaselib._model.requests import PutEntry
 from leaselib._util.clock import to_ms
 from leaselib.testing import FakeContext
