@@ -12,9 +12,9 @@ T = TypeVar("T")
 
 
 class InstancePoll(RecurringRequest[T]):
-    """A request to the metadata table or the indexes. It is not retried, because the next round replaces it."""
+    """A request to the entry table or the indexes. It is not retried, because the next round replaces it."""
 
-    uses_metadata_table = True
+    uses_entry_table = True
 
     def __init__(self, instance: InstanceState, interval_ms: int) -> None:
         super().__init__(instance.send)

@@ -1,4 +1,4 @@
-"""Pauses, schedule overrides, cancellation, result payloads and the metadata table."""
+"""Pauses, schedule overrides, cancellation, result payloads and the entry table."""
 
 from __future__ import annotations
 

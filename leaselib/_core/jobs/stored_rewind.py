@@ -34,7 +34,7 @@ class StoredJobRewind:
         """Request the next page of the pass in progress."""
         if self._queries:
             query = self._queries[0]
-            self._instance.host.outbox.send(Query(query, partial(self._on_page, query), uses_metadata_table=True))
+            self._instance.host.outbox.send(Query(query, partial(self._on_page, query), uses_entry_table=True))
 
     def _on_page(self, query: FindJobs, found: FoundJobs, now_ms: int) -> None:
         if self._queries[:1] != [query]:
