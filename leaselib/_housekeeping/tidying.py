@@ -1,7 +1,7 @@
 """Hide dropped jobs and delete what is no longer needed. This is the second half of the overdue scan.
 
 Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. It therefore hides such
-a job and leaves everything that decides what runs, until the job has been gone for 30 days. See `registry.dropped`.
+a job and leaves everything that decides what runs, until the job has been gone for 30 days. See `registry.hiding`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from leaselib._model.entries import EntryKind, InstanceInfo, RunKey, short_diges
 from leaselib._model.fleet import Fleet, holders_of, is_registering
 from leaselib._model.metadata import REQUEST_KEY_PREFIX
 from leaselib._model.records import JobState
-from leaselib._model.registry import REGISTRATION_KEY_PREFIX, dropped, newest_registration, registrations_of
+from leaselib._model.registry import REGISTRATION_KEY_PREFIX, hiding, newest_registration, registrations_of
 from leaselib._model.requests import PutEntry
 from leaselib._model.run_requests import after_caller_left
 from leaselib._model.unsettled import first_unsettled_ms
@@ -83,7 +83,7 @@ def _tidy(scan: Scan, names: list[str]) -> None:
             obsolete = _obsolete_registrations(job, scan.fleet, scan.now_ms)
             updates.append((job, _rewind(job, scan.now_ms) | dict.fromkeys(obsolete)))
         else:
-            updates.append((job, dropped(job.state.metadata, scan.now_ms)))
+            updates.append((job, hiding(job.state.metadata, scan.now_ms)))
     scan.update(updates)
 
 

@@ -194,7 +194,7 @@ class Walk:
 
     def _expire(self) -> None:
         if self.rng.random() < 0.3:
-            self.store.update_metadata(JOB, registry.removal({}, self._now_ms), self._now_ms)
+            self.store.update_metadata(JOB, registry.deletion({}, self._now_ms), self._now_ms)
         self.store.delete_expired(JOB, self._now_ms)
 
     def _local(self, slot_ms: int) -> str | None:

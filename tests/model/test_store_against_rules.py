@@ -172,7 +172,7 @@ class StoreAgainstRules(RuleBasedStateMachine):
 
     @rule(job=JOB_NAMES, keep_for_ms=st.sampled_from([0, 0, 60_000]))
     def remove(self, job: str, keep_for_ms: int) -> None:
-        self.both.update_metadata(job, registry.removal({}, self.slot_ms(0), keep_for_ms))
+        self.both.update_metadata(job, registry.deletion({}, self.slot_ms(0), keep_for_ms))
 
     @rule(job=JOB_NAMES, request_id=st.sampled_from("ab"), slots_ago=st.sampled_from([-3, -3, -1, 1, None]))
     def request_run(self, job: str, request_id: str, slots_ago: int | None) -> None:

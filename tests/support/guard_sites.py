@@ -59,7 +59,7 @@ def sites_by_line():
 
 
 @contextlib.contextmanager
-def watched(is_removed=lambda site, key: False):
+def watched(is_unlisted=lambda site, key: False):
     """Yield a dictionary that collects the keys that each site adds to guards. Some of them can be removed instead."""
     added = {}
 
@@ -70,7 +70,7 @@ def watched(is_removed=lambda site, key: False):
             return guard
         new_keys = {key for key in guard if not isinstance(key, _SeenKey)}
         added.setdefault(site, set()).update(map(kind_of, new_keys))
-        removed = {key for key in new_keys if is_removed(site, kind_of(key))}
+        removed = {key for key in new_keys if is_unlisted(site, kind_of(key))}
         return {_SeenKey(key): value for key, value in guard.items() if key not in removed}
 
     expected_of, update_of, new_change = JobFacts.expected, UpdateJobMetadata.of, Change.__new__

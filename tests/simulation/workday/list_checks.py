@@ -33,8 +33,8 @@ def check_list(day, job):
 def _keeps_one_schedule(day, job):
     schedules = {tuple(record.schedule) for record in day.entries("record", job) if record.schedule}
     edits = [call for call in day.entries("client", job) if call.method in ("put_job", "delete_job")]
-    is_removed = any(holding.removed for holding in day.holdings.get(job, ()))
-    return len(schedules) == 1 and len(day.definitions(job)) == 1 and len(edits) <= 1 and not is_removed
+    is_unlisted = any(holding.removed for holding in day.holdings.get(job, ()))
+    return len(schedules) == 1 and len(day.definitions(job)) == 1 and len(edits) <= 1 and not is_unlisted
 
 
 def _check_censuses(day, job):

@@ -48,15 +48,15 @@ def test_store_is_read_only_for_the_runs_that_could_get_a_busy_worker(world):
     assert 0 < len([job for request in world.sent("states") for job in request.body.jobs if job != "other"]) <= 5
 
 
-@pytest.mark.parametrize("is_removed", [False, True])
-def test_run_that_waits_for_a_worker_starts_unless_its_job_is_removed(world, is_removed):
+@pytest.mark.parametrize("is_unlisted", [False, True])
+def test_run_that_waits_for_a_worker_starts_unless_its_job_is_removed(world, is_unlisted):
     a = with_busy_worker(world, RECHECK_MS // 2)
     a.add(on_start())
     world.advance(10)
-    if is_removed:
+    if is_unlisted:
         a.remove()
     world.advance(RECHECK_MS)
-    assert [event.job for event in a.events("start")] == (["other"] if is_removed else ["other", "job"])
+    assert [event.job for event in a.events("start")] == (["other"] if is_unlisted else ["other", "job"])
 
 
 def test_run_waits_until_a_hung_handler_returns(world):
