@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from leaselib._model import run_requests
 from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest
-from leaselib._model.records import Record
+from leaselib._model.records import RunRecord
 from leaselib._model.requests import GetRun, Ping, UpdateJobMetadata
 from leaselib._operations.storage import Storage
 from leaselib._util import clock
@@ -28,7 +28,7 @@ class DeadRun:
         is_continued: Whether its handler has been called again, or its runner has come back.
     """
 
-    def __init__(self, store: Storage, run: Record, wait_ms: int, timeout: float) -> None:
+    def __init__(self, store: Storage, run: RunRecord, wait_ms: int, timeout: float) -> None:
         self.run = run
         self.is_continued = False
         self._store = store

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any, Literal
 
 from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobState, Record
+from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobState, RunRecord
 from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
 from tests.support.history.base import Entry
 
@@ -21,11 +21,11 @@ class Reference:
     def __init__(self, epoch: str, namespace: str = "default") -> None:
         self.epoch = epoch
         self.namespace = namespace
-        self.records: dict[tuple[str, int], Record] = {}
+        self.records: dict[tuple[str, int], RunRecord] = {}
         self.job_records: dict[str, JobRecord] = {}
         self.entries: list[Entry] = []
 
-    def runs_of(self, job: str) -> list[Record]:
+    def runs_of(self, job: str) -> list[RunRecord]:
         """Return the job's records, oldest slot first."""
         return [record for _, record in sorted(self.records.items()) if record.job == job]
 
@@ -36,7 +36,7 @@ class Reference:
             if rules.is_listed(job_record, bool(self.runs_of(job)), now_ms)
         )
 
-    def unfinished(self, jobs: list[str]) -> list[Record]:
+    def unfinished(self, jobs: list[str]) -> list[RunRecord]:
         found = [record for record in self.records.values() if record.job in jobs and record.status == "running"]
         return sorted(found, key=lambda record: (record.slot_ms, record.job))
 
@@ -177,7 +177,7 @@ class Reference:
         ended = [record for record in self.runs_of(job) if record.status != "running"]
         return stored._replace(ended=len(ended))
 
-    def _write(self, entry: Entry, record: Record | None) -> bool:
+    def _write(self, entry: Entry, record: RunRecord | None) -> bool:
         if record is not None:
             if record.status != "running":
                 job = self._job_record(record.job)

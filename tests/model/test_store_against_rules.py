@@ -21,7 +21,7 @@ from hypothesis.stateful import (
 
 from leaselib import MemoryStore
 from leaselib._model import registry
-from leaselib._model.records import ClaimRequest, ClaimResponse, Record
+from leaselib._model.records import ClaimRequest, ClaimResponse, RunRecord
 from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms, to_ms
 from tests.model.explorer import GAP_MS, JOB, Walk
@@ -247,7 +247,7 @@ class StoreAgainstRules(RuleBasedStateMachine):
         self.both.claim(request)
         return request
 
-    def stored(self, index: int) -> Record:
+    def stored(self, index: int) -> RunRecord:
         """Pick a stored run. Index 0 is the newest."""
         records = sorted(self.reference.records.values(), key=lambda r: (r.slot_ms, r.job), reverse=True)
         return records[index % len(records)]

@@ -24,7 +24,7 @@ from operator import methodcaller
 
 from leaselib._model.enums import IndexName
 from leaselib._model.metadata import REQUEST_KEY_PREFIX, JobMetadata, pause_of
-from leaselib._model.records import Record
+from leaselib._model.records import RunRecord
 from leaselib._model.rules.limits import MAX_TIME_MS
 
 _is_request_key = methodcaller("startswith", REQUEST_KEY_PREFIX)
@@ -57,7 +57,7 @@ def due_index_times(metadata: JobMetadata) -> dict[IndexName, int]:
     return times
 
 
-def run_index_times(unfinished: Sequence[Record], now_ms: int) -> dict[IndexName, int]:
+def run_index_times(unfinished: Sequence[RunRecord], now_ms: int) -> dict[IndexName, int]:
     """Return a job's time in each index that follows from its unfinished runs and contains it."""
     times: dict[IndexName, int] = {}
     if unfinished:

@@ -19,7 +19,7 @@ from leaselib._model.metadata import (
     run_requests_of,
     schedule_override_of,
 )
-from leaselib._model.records import ClaimRequest, JobRecord, JobState, Record
+from leaselib._model.records import ClaimRequest, JobRecord, JobState, RunRecord
 from leaselib._model.rules.limits import (
     LATE_TOLERANCE_MS,
     MAX_KEPT_FAILURES,
@@ -54,7 +54,7 @@ def kept_failures(request: ClaimRequest, job: JobRecord) -> list[int]:
     return job.metadata.get("failures", [])[-request.history_size :]
 
 
-def is_original_success(run: Record) -> bool:
+def is_original_success(run: RunRecord) -> bool:
     """Return whether a run succeeded and is not a rerun. Trimming keeps the newest such run."""
     return run.status == "success" and not (run.run_input or "").startswith(RERUN_INPUT_PREFIX)
 
@@ -176,14 +176,14 @@ def record_skip(
     return job._replace(metadata={**job.metadata, "skipped": [request.slot_ms, outcome, streak]})
 
 
-def failures_to_read(job: JobRecord, run: Record) -> list[int]:
+def failures_to_read(job: JobRecord, run: RunRecord) -> list[int]:
     """Return the slots of the runs that `record_end` needs. Only the successful rerun of a failed job has any."""
     if "failed" not in job.metadata or run.status != "success" or run.rerun_of_ms is None:
         return []
     return [slot_ms for slot_ms in job.metadata.get("failures", []) if slot_ms > run.original_ms]
 
 
-def record_end(job: JobRecord, run: Record, failed_runs: Sequence[Record] = ()) -> JobRecord:
+def record_end(job: JobRecord, run: RunRecord, failed_runs: Sequence[RunRecord] = ()) -> JobRecord:
     """Return the job with the outcome of a run that has just ended, given the stored runs of `failures_to_read`.
 
     A success ends the job's failed state, unless it is a rerun and a later slot has failed.
@@ -257,7 +257,7 @@ def forgettable(job: JobRecord, now_ms: int) -> bool:
     return now_ms - max(relevant_times) > late_claim_window_ms
 
 
-def has_expired(job: JobRecord, unfinished: Sequence[Record], now_ms: int) -> bool:
+def has_expired(job: JobRecord, unfinished: Sequence[RunRecord], now_ms: int) -> bool:
     """Return whether a job and all its runs can be deleted without letting a late claim repeat one of them."""
     if "expires" not in job.metadata or now_ms < job.metadata["expires"]:
         return False

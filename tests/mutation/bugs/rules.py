@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from leaselib._model import rules
-from leaselib._model.records import Record
+from leaselib._model.records import RunRecord
 from leaselib._model.rules import claims, jobs, limits, runs
 from tests.mutation.detectors import Simulated, Walks
 from tests.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
@@ -34,7 +34,7 @@ def _wrap(patch: pytest.MonkeyPatch, name: str, wrapper: Callable[..., Any]) -> 
     _replace(patch, name, lambda *args, **named: wrapper(original, *signature.bind(*args, **named).args))
 
 
-def _any_token(run: Record | None, token: str) -> str:
+def _any_token(run: RunRecord | None, token: str) -> str:
     return token if run is None else run.token
 
 
@@ -50,7 +50,7 @@ def no_same_token_rule(patch: pytest.MonkeyPatch) -> None:
 
 @bug(Walks("S5"))
 def won_again_after_a_release(patch: pytest.MonkeyPatch) -> None:
-    def existing(original: Any, snapshot: Any, run: Record, request: Any, *rest: Any) -> Any:
+    def existing(original: Any, snapshot: Any, run: RunRecord, request: Any, *rest: Any) -> Any:
         if run.token == request.token:
             run = run._replace(released=False)
         return original(snapshot, run, request, *rest)
@@ -75,7 +75,7 @@ def dead_runs_are_left_running(patch: pytest.MonkeyPatch) -> None:
 
 @bug(Walks("S3"))
 def takeover_while_the_lease_is_live(patch: pytest.MonkeyPatch) -> None:
-    def existing(original: Any, snapshot: Any, run: Record, request: Any, now_ms: int) -> Any:
+    def existing(original: Any, snapshot: Any, run: RunRecord, request: Any, now_ms: int) -> Any:
         if request.takeover_of == run.attempt and run.token != request.token:
             run = run._replace(lease_end_ms=min(run.lease_end_ms, now_ms))
         return original(snapshot, run, request, now_ms)
@@ -119,7 +119,7 @@ def one_attempt_too_many(patch: pytest.MonkeyPatch) -> None:
 
 @bug(Walks("S10", walks=2_000))
 def a_release_counts_twice(patch: pytest.MonkeyPatch) -> None:
-    def release(original: Any, run: Record | None, *rest: Any) -> Any:
+    def release(original: Any, run: RunRecord | None, *rest: Any) -> Any:
         accepted, record = original(run, *rest)
         return accepted, None if record is None else record._replace(handovers=record.handovers + 1)
 

@@ -3,10 +3,10 @@
 import pytest
 
 from leaselib._core.planner import overlapped_times
-from leaselib._model.records import PastAttempt, Record
+from leaselib._model.records import PastAttempt, RunRecord
 from tests.support.harness import spec
 
-RUN = Record(
+RUN = RunRecord(
     job="job",
     slot_ms=1_000,
     status="running",
