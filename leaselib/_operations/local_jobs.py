@@ -9,6 +9,16 @@ from leaselib._config.jobs import Job
 from leaselib._process.registry import WeakRegistry
 
 
+class JobLookup(Protocol):
+    """The part of `SchedulerInternals` that answers for one job."""
+
+    def find_job(self, name: str) -> Job | None:
+        """Return one job, without the cost of a snapshot."""
+
+    def can_run(self, name: str, handler: str | None) -> bool:
+        """Return whether the source is running and has a job or, for a stored job, its handler."""
+
+
 class JobSource(Protocol):
     """The part of `Scheduler` that defines jobs."""
 
@@ -16,11 +26,8 @@ class JobSource(Protocol):
     def jobs(self) -> Mapping[str, Job]:
         """The jobs by name."""
 
-    def _find_job(self, name: str) -> Job | None:
-        """Return one job, without the cost of a snapshot."""
-
-    def _can_run(self, name: str, handler: str | None) -> bool:
-        """Return whether the source is running and has a job or, for a stored job, its handler."""
+    @property
+    def _internals(self) -> JobLookup: ...
 
 
 class LocalJobs:
@@ -36,7 +43,7 @@ class LocalJobs:
     def get(self, name: str) -> Job | None:
         """Return the job of that name, if any source defines one."""
         for source in self._sources:
-            if (job := source._find_job(name)) is not None:
+            if (job := source._internals.find_job(name)) is not None:
                 return job
         return None
 
@@ -47,4 +54,4 @@ class LocalJobs:
 
     def can_run(self, name: str, handler: str | None) -> bool:
         """Return whether a running source has a job or, for a stored job, its handler."""
-        return any(source._can_run(name, handler) for source in self._sources)
+        return any(source._internals.can_run(name, handler) for source in self._sources)

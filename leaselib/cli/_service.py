@@ -24,9 +24,9 @@ def service(health_port: int | None, default_stop_timeout_ms: int | None = None)
     @contextmanager
     def around_run_forever(scheduler: Scheduler) -> Iterator[None]:
         logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)  # This has no effect if the program has done so.
-        scheduler._on_stop_signal = partial(_announce_wait, scheduler)
-        if default_stop_timeout_ms is not None and scheduler._has_default_stop_timeout:
-            scheduler._stop_timeout_ms = default_stop_timeout_ms
+        scheduler._internals.on_stop_signal = partial(_announce_wait, scheduler)
+        if default_stop_timeout_ms is not None and scheduler._internals.has_default_stop_timeout:
+            scheduler._internals.stop_timeout_ms = default_stop_timeout_ms
         with ExitStack() as stack:
             if health_port is not None:
                 from leaselib.cli._liveness import liveness_probe  # Importing http.server would slow every command.
@@ -44,14 +44,15 @@ def service(health_port: int | None, default_stop_timeout_ms: int | None = None)
 
 
 def _announce_wait(scheduler: Scheduler) -> None:
-    runtime = scheduler._launcher.runtime
+    runtime = scheduler._internals.launcher.runtime
     attempts = [] if runtime is None else runtime.attempts()
     names = sorted({attempt.job.name for attempt in attempts if not attempt.abort.hung})
     if not names:
         return
     more = f" and {len(names) - MAX_ANNOUNCED_JOBS} more" if len(names) > MAX_ANNOUNCED_JOBS else ""
+    timeout_s = scheduler._internals.stop_timeout_ms / 1000
     with suppress(OSError):  # After SIGHUP, the terminal is gone.
         print_error(
-            f"Stopping. Waiting up to {scheduler._stop_timeout_ms / 1000:g} s (stop_timeout) for running jobs: "
+            f"Stopping. Waiting up to {timeout_s:g} s (stop_timeout) for running jobs: "
             f"{', '.join(names[:MAX_ANNOUNCED_JOBS])}{more}. Press Ctrl-C to cut them off."
         )

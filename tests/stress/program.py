@@ -44,7 +44,9 @@ def shrink_timeouts(scheduler):
         overdue_scan_interval_ms=900,
     )
     settings = RuntimeSettings(timing=timing, worker_idle_s=0.01, max_sleep_ms=100)
-    scheduler._launcher.runtime_factory = functools.partial(Engine, settings=settings)
+    # The scenarios also run on earlier releases, which have no `_internals`.
+    launcher = scheduler._internals.launcher if hasattr(scheduler, "_internals") else scheduler._launcher
+    launcher.runtime_factory = functools.partial(Engine, settings=settings)
 
 
 class Instance:

@@ -14,7 +14,7 @@ def report_presence(scheduler):
 
 
 def _bring_forward(scheduler, kind):
-    engine = scheduler._launcher.runtime
+    engine = scheduler._internals.launcher.runtime
     with engine.lock:
         (poll,) = (poll for poll in engine._instance.polls if isinstance(poll, kind))
         poll.bring_forward()

@@ -9,4 +9,6 @@ from leaselib._runtime.settings import RuntimeSettings
 
 def override_timing(scheduler, **intervals):
     """Set fields of `Timing` for a scheduler that has not started yet."""
-    scheduler._launcher.runtime_factory = partial(Engine, settings=RuntimeSettings(timing=Timing(**intervals)))
+    scheduler._internals.launcher.runtime_factory = partial(
+        Engine, settings=RuntimeSettings(timing=Timing(**intervals))
+    )

@@ -58,8 +58,8 @@ class RunningScheduler(EventRecorder):
     def __init__(self, store, settings, options):
         self.scheduler = Scheduler(store, **{"catch_up": 0, **options})
         super().__init__(self.scheduler)
-        self.scheduler._launcher.runtime_factory = partial(Engine, settings=RuntimeSettings(**settings))
-        self.engine = self.scheduler.start()._launcher.runtime
+        self.scheduler._internals.launcher.runtime_factory = partial(Engine, settings=RuntimeSettings(**settings))
+        self.engine = self.scheduler.start()._internals.launcher.runtime
 
     def run(self, handler, name="job", **options):
         """Register a job, start it manually and return the claim's outcome."""

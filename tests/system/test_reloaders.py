@@ -17,7 +17,7 @@ scheduler = Scheduler("memory://")
 
 @scheduler.every(minutes=5, jitter=0)
 def job():
-    pathlib.Path("timeout.txt").write_text(str(scheduler._stop_timeout_ms))
+    pathlib.Path("timeout.txt").write_text(str(scheduler._internals.stop_timeout_ms))
 
 scheduler.start()
 """
@@ -25,10 +25,10 @@ scheduler.start()
 
 @pytest.mark.parametrize("variable", ["WERKZEUG_RUN_MAIN", "RUN_MAIN"])
 def test_only_the_default_stop_timeout_is_shortened(monkeypatch, variable):
-    assert Scheduler("memory://")._stop_timeout_ms == 10_000
+    assert Scheduler("memory://")._internals.stop_timeout_ms == 10_000
     monkeypatch.setenv(variable, "true")
-    assert Scheduler("memory://")._stop_timeout_ms == 1_000
-    assert Scheduler("memory://", stop_timeout=10)._stop_timeout_ms == 10_000
+    assert Scheduler("memory://")._internals.stop_timeout_ms == 1_000
+    assert Scheduler("memory://", stop_timeout=10)._internals.stop_timeout_ms == 10_000
 
 
 @pytest.mark.system

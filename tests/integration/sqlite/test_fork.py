@@ -106,7 +106,7 @@ def test_child_does_not_wait_for_locks_held_at_the_fork(store):
             resume.wait(CHILD_TIMEOUT_S)
 
     def hold():
-        with scheduler._process_launcher.lock, store._write_gate.lock:
+        with scheduler._internals.process_launcher.lock, store._write_gate.lock:
             held.set()
             resume.wait(CHILD_TIMEOUT_S)
 

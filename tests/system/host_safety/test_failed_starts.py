@@ -106,7 +106,7 @@ def test_master_that_becomes_a_daemon_reports_workers_without_jobs(tmp_path):
 
 
 def test_error_in_a_delayed_start_is_logged(tmp_path):
-    site = site_with(tmp_path, application="scheduler._process_launcher.runtime_factory = None")
+    site = site_with(tmp_path, application="scheduler._internals.process_launcher.runtime_factory = None")
     with site.hosted_by(f"{GUNICORN} --preload web:app"):
         site.request_until(lambda: "the scheduler could not start" in site.log(), "the error")
 

@@ -45,18 +45,18 @@ class Team:
 
     def notice(self, event, job, **details):
         """Let the instance emit an event, and wait until it has dealt with the alert."""
-        engine = self.scheduler._launcher.runtime
+        engine = self.scheduler._internals.launcher.runtime
         handler = job.partition(":")[0] if ":" in job else None
         with engine.lock:
             engine.emit(event, job=job, handler=handler, slot_ms=0, **details)
         self._await_alerts()
 
     def look(self):
-        self.scheduler._launcher.runtime.resume_alerts()
+        self.scheduler._internals.launcher.runtime.resume_alerts()
         self._await_alerts()
 
     def _await_alerts(self):
-        delivery = self.scheduler._launcher.runtime.events.alerts
+        delivery = self.scheduler._internals.launcher.runtime.events.alerts
         until(lambda: delivery._thread is None or (self.mail_is_down and self.tries), "the alert thread")
 
 

@@ -174,7 +174,7 @@ def test_events_are_queued_under_the_engine_lock(monkeypatch):
     recorder = EventRecorder(scheduler)
     scheduler.add(lambda: None, RARELY, name="job")
     with scheduler:
-        engine = scheduler._launcher.runtime
+        engine = scheduler._internals.launcher.runtime
         assert engine is not None
         put = engine.events.put
         lock_held = []
