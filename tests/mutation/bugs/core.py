@@ -106,7 +106,7 @@ edit(
 edit(
     "slots_of_a_lapse_are_planned_as_overlaps",
     "_core.planner:_Planner._skip",
-    "if self._overlapped:",
+    "if self._overlapped_times:",
     "if False:",
     Simulated("L8", seeds=[720]),
 )
