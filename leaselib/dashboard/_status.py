@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import datetime
 from enum import IntEnum, auto
 
@@ -14,7 +13,7 @@ from leaselib.schedules import At
 
 
 class Status(IntEnum):
-    """The states of a job, most urgent first."""
+    """The states of a job, most urgent first. `status_of` tests them in this order, and pages sort by it."""
 
     UNREADABLE = auto()
     HUNG = auto()
@@ -43,32 +42,66 @@ class Status(IntEnum):
 
 def status_of(job: JobView, now: datetime) -> Status:
     """Return the most urgent of a job's states."""
-    return next(_statuses(job, now), Status.OK)
+    problem = _problem_of(job, now)
+    if problem is not None:
+        return problem
+    if job.unfinished or job.queued_reruns:
+        return _status_of_active_job(job, now)
+    return _status_of_idle_job(job)
 
 
-def _statuses(job: JobView, now: datetime) -> Iterator[Status]:
-    is_in_hand = bool(job.queued_reruns or job.unfinished) and not job.needs_rerun
-    is_expected_to_run = bool(job.versions) and not (job.finished or job.removed or job.paused)
-    applies = {
-        Status.UNREADABLE: job.error,
-        Status.HUNG: job.hung_calls_on or job.hung_on,
-        Status.TIMED_OUT: any(describe_timeouts(job, run, now) for run in job.unfinished),
-        Status.BLOCKED: job.blocked_since,
-        Status.OVERDUE: job.overdue_since,
-        Status.FAILED: job.failed and not is_in_hand and not job.removed,
-        Status.NEEDS_RERUN: job.needs_rerun,
-        Status.NO_INSTANCE: is_expected_to_run and not job.has_instance,
-        Status.DISAGREEMENT: job.definitions_differ,
-        Status.CANCELLING: any(is_being_cancelled(run) and lease_state(run, now) == "live" for run in job.unfinished),
-        Status.AWAITING_TAKEOVER: any(lease_state(run, now) != "live" for run in job.unfinished),
-        Status.RERUNNING: job.queued_reruns or any(run.rerun_of for run in job.unfinished),
-        Status.RUNNING: job.unfinished,
-        Status.PAUSED: job.paused,
-        Status.REMOVED: job.removed,
-        Status.WAITING: job.waiting_one_off or (job.last is None and not job.finished),
-        Status.FINISHED: job.finished,
-    }
-    return (status for status in Status if applies.get(status))
+def _problem_of(job: JobView, now: datetime) -> Status | None:
+    """Return the most urgent state about which an operator has to do something, if there is one."""
+    if job.error:
+        return Status.UNREADABLE
+    if job.hung_calls_on or job.hung_on:
+        return Status.HUNG
+    if any(describe_timeouts(job, run, now) for run in job.unfinished):
+        return Status.TIMED_OUT
+    if job.blocked_since:
+        return Status.BLOCKED
+    if job.overdue_since:
+        return Status.OVERDUE
+
+    # A failure needs no operator while a run is queued or running, and a repair would add no call.
+    is_being_repaired = bool(job.queued_reruns or job.unfinished) and not job.needs_rerun
+    if job.failed and not is_being_repaired and not job.removed:
+        return Status.FAILED
+    if job.needs_rerun:
+        return Status.NEEDS_RERUN
+
+    is_switched_off = job.finished or job.removed or job.paused
+    if job.versions and not is_switched_off and not job.has_instance:
+        return Status.NO_INSTANCE
+    if job.definitions_differ:
+        return Status.DISAGREEMENT
+    return None
+
+
+def _status_of_active_job(job: JobView, now: datetime) -> Status:
+    """Return the state of a job that has no problem, and has an unfinished run or a queued rerun."""
+    live_runs = [run for run in job.unfinished if lease_state(run, now) == "live"]
+    if any(is_being_cancelled(run) for run in live_runs):
+        return Status.CANCELLING
+    if len(live_runs) < len(job.unfinished):
+        return Status.AWAITING_TAKEOVER
+    if job.queued_reruns or any(run.rerun_of for run in job.unfinished):
+        return Status.RERUNNING
+    return Status.RUNNING
+
+
+def _status_of_idle_job(job: JobView) -> Status:
+    if job.paused:
+        return Status.PAUSED
+    if job.removed:
+        return Status.REMOVED
+    if job.waiting_one_off:
+        return Status.WAITING
+    if job.finished:
+        return Status.FINISHED
+    if job.last is None:  # It has yet to run for the first time.
+        return Status.WAITING
+    return Status.OK
 
 
 def is_stored_one_off(job: JobView) -> bool:
