@@ -51,9 +51,15 @@ def _groups(home: Home, now: datetime) -> list[_Group]:
     members = defaultdict(list)
     for job in home.others:
         status = status_of(job, now)
-        if job.handler is not None and (home.backlogs is None or _is_sampled_in_full(job, status)):
-            cause = cause_key(job.handler, job.last_error) if status is Status.FAILED and job.last_error else ""
-            members[status, job.handler, cause].append(job)
+        if job.handler is None:
+            continue
+        is_survey = home.backlogs is not None
+        if is_survey and not _is_sampled_in_full(job, status):
+            continue
+        cause = ""
+        if status is Status.FAILED and job.last_error:
+            cause = cause_key(job.handler, job.last_error)
+        members[status, job.handler, cause].append(job)
     groups = [_Group(*key, JobCount(len(jobs), home.capped), jobs) for key, jobs in members.items()]
     for handler, backlog in (home.backlogs or {}).items():
         groups.append(_Group(Status.WAITING, handler, "", backlog.count, [backlog.first]))
@@ -67,30 +73,38 @@ def _is_sampled_in_full(job: JobView, status: Status) -> bool:
 
 def _row(group: _Group, now: datetime, forms: Forms, *, details: bool) -> Row:
     jobs = group.jobs
-    last = max((job.last.started_at for job in jobs if job.last), default=None)
-    upcoming = min((job.next for job in jobs if job.next), default=None)
+    starts = [job.last.started_at for job in jobs if job.last]
+    last_run = None
+    if starts and group.size.value == len(jobs):  # Otherwise a job that was not read may have run later.
+        last_run = relative_time(min(max(starts), now), now)
+    next_slots = [job.next for job in jobs if job.next]
+    next_run = relative_time(min(next_slots), now) if next_slots else None
     cells = [
         element("bdi", group.handler),
         _state(group, now, details=details),
         _members(group),
-        relative_time(min(last, now), now) if last and group.size.value == len(jobs) else None,
-        relative_time(upcoming, now) if upcoming else None,
+        last_run,
+        next_run,
         _repair_button(group, forms),
     ]
     return Row(f"{group.status.name} {group.cause} {group.handler}", cells)
 
 
 def _state(group: _Group, now: datetime, *, details: bool) -> Html:
-    status = group.status
-    explanation: object = None
-    if status is Status.HUNG:
-        explanation = restart_advice(name for job in group.jobs for name in (*job.hung_calls_on, *job.hung_on))
-    elif group.cause and details:
-        explanation = element("bdi", common_error(job.last_error or "" for job in group.jobs))
-    elif status is Status.WAITING:  # Of a backlog, only the job that is due first is known.
-        first = status_of(group.jobs[0], now)
-        status = first if first in (Status.HUNG, Status.OVERDUE, Status.NO_INSTANCE, Status.PAUSED) else status
-    return join(badge(*BADGES[status]), element("small", explanation) if explanation else None)
+    state = badge(*BADGES[group.status])
+    if group.status is Status.HUNG:
+        instances: list[str] = []
+        for job in group.jobs:
+            instances += [*job.hung_calls_on, *job.hung_on]
+        return join(state, element("small", restart_advice(instances)))
+    if group.cause and details:
+        error = common_error(job.last_error or "" for job in group.jobs)
+        return join(state, element("small", element("bdi", error)))
+    if group.status is Status.WAITING:  # Of a backlog, only the job that is due first is known.
+        first_status = status_of(group.jobs[0], now)
+        if first_status in (Status.HUNG, Status.OVERDUE, Status.NO_INSTANCE, Status.PAUSED):
+            return badge(*BADGES[first_status])
+    return state
 
 
 def _members(group: _Group) -> Html:
