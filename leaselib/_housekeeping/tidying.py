@@ -48,7 +48,9 @@ def _rewind(job: DefinedJob, now_ms: int) -> dict[str, object]:
     if next_ms is None or next_ms >= due_ms:
         return {}
     first_ms = first_unsettled_ms(job.state, schedule, now_ms)
-    return {"due": first_ms} if first_ms is not None and first_ms < due_ms else {}
+    if first_ms is None or first_ms >= due_ms:
+        return {}
+    return {"due": first_ms}
 
 
 def _tidy_code_jobs(scan: Scan) -> None:
@@ -73,17 +75,18 @@ def _tidy_code_jobs(scan: Scan) -> None:
     finally:
         progress.code = walk.position_or_start()
         if progress.code == START and not finished:
-            progress.tidied_for = ""
+            progress.tidied_for = ""  # The pass ended in its first batch, so the next scan must not skip it.
 
 
 def _tidy(scan: Scan, names: list[str]) -> None:
     updates: list[tuple[DefinedJob, dict[str, object]]] = []
     for job in scan.read(names, refresh_fleet=True):
-        if not job.dropped and not _has_lost_all_holders(job):
-            obsolete = _obsolete_registrations(job, scan.fleet, scan.now_ms)
-            updates.append((job, _rewind(job, scan.now_ms) | dict.fromkeys(obsolete)))
+        if job.dropped or _has_lost_all_holders(job):
+            changes = hiding(job.state.metadata, scan.now_ms)
         else:
-            updates.append((job, hiding(job.state.metadata, scan.now_ms)))
+            obsolete_keys = _obsolete_registrations(job, scan.fleet, scan.now_ms)
+            changes = _rewind(job, scan.now_ms) | dict.fromkeys(obsolete_keys)  # A value of None deletes a key.
+        updates.append((job, changes))
     scan.update(updates)
 
 
@@ -99,11 +102,13 @@ def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[
     cutoff_ms = now_ms - SILENT_INSTANCE_RETENTION_MS
     registrations = registrations_of(job.state.metadata)
     newest = newest_registration(registrations.values())
-    return [
-        REGISTRATION_KEY_PREFIX + holder
-        for holder, registration in registrations.items()
-        if registration is not newest and all(_is_gone(one, cutoff_ms) for one in fleet.with_holder(holder))
-    ]
+    obsolete_keys = []
+    for holder, registration in registrations.items():
+        if registration is newest:
+            continue
+        if all(_is_gone(instance, cutoff_ms) for instance in fleet.with_holder(holder)):
+            obsolete_keys.append(REGISTRATION_KEY_PREFIX + holder)
+    return obsolete_keys
 
 
 def _is_gone(instance: Instance, cutoff_ms: int) -> bool:

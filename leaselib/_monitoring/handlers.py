@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -63,34 +63,48 @@ def handler_summaries(
     running_counts = Counter(job.handler for job in running)
     failed_counts, more_failed = _count_by_handler(listing, FindJobs("failed"), SAMPLE_LIMIT)
     pauses = fleet.paused_handlers(listing.now_ms)
-    certain = {name for name in (*pauses, *running_counts, *failed_counts, *also) if name is not None}
-    names = sorted(certain | listing.known_handlers)
+    always_shown = {name for name in (*pauses, *running_counts, *failed_counts, *also) if name is not None}
+    names = sorted(always_shown | listing.known_handlers)
+
     limit = count_limit or _shared_count_limit(listing, len(names))
-    counting = FindJobs("due", limit=1, count_limit=limit + 1)
-    all_waiting = listing.store.send_requests([counting._replace(handler=name) for name in names], listing.timeout)
-    due_queries = [counting._replace(handler=name, max_ms=listing.now_ms) for name in names]
-    all_due = listing.store.send_requests(due_queries, listing.timeout)
-    oldest = listing.read(due.jobs[0].job for due in all_due if due.jobs)
-    overdue_handlers = {job.handler for job in oldest if missed_slots(job, listing.now_ms)}
+    waiting_by_handler = _find_by_handler(listing, names, FindJobs("due", limit=1, count_limit=limit + 1))
+    due_query = FindJobs("due", max_ms=listing.now_ms, limit=1, count_limit=limit + 1)
+    due_by_handler = _find_by_handler(listing, names, due_query)
+    overdue_handlers = _overdue_handlers(listing, due_by_handler.values())
 
     summaries = []
-    for name, waiting, due in zip(names, all_waiting, all_due, strict=True):
+    for name in names:
+        waiting, due = waiting_by_handler[name], due_by_handler[name]
         instances = [instance for instance in fleet.with_handler(name) if instance.alive]
-        if instances or waiting.total or name in certain:
-            summary = HandlerSummary(
-                name=name,
-                waiting=_capped(waiting, limit),
-                due=_capped(due, limit),
-                oldest_due=from_ms(due.jobs[0].time_ms) if due.jobs else None,
-                is_overdue=name in overdue_handlers,
-                running=JobCount(running_counts[name], more_running),
-                failed=JobCount(failed_counts[name], more_failed),
-                paused=pause_view(pauses.get(name)),
-                instances=len(instances),
-                hung_on=tuple(sorted(one.name for one in instances if HANDLER_PREFIX + name in one.hung)),
-            )
-            summaries.append(summary)
+        if not (instances or waiting.total or name in always_shown):
+            continue  # Only former instances had this handler, and it has no work left.
+        hung_on = [instance.name for instance in instances if HANDLER_PREFIX + name in instance.hung]
+        summary = HandlerSummary(
+            name=name,
+            waiting=_capped(waiting, limit),
+            due=_capped(due, limit),
+            oldest_due=from_ms(due.jobs[0].time_ms) if due.jobs else None,
+            is_overdue=name in overdue_handlers,
+            running=JobCount(running_counts[name], more_running),
+            failed=JobCount(failed_counts[name], more_failed),
+            paused=pause_view(pauses.get(name)),
+            instances=len(instances),
+            hung_on=tuple(sorted(hung_on)),
+        )
+        summaries.append(summary)
     return summaries
+
+
+def _find_by_handler(listing: JobListing, handlers: list[str], query: FindJobs) -> dict[str, FoundJobs]:
+    """Send a query for each of the handlers, in one batch."""
+    queries = [query._replace(handler=handler) for handler in handlers]
+    return dict(zip(handlers, listing.store.send_requests(queries, listing.timeout), strict=True))
+
+
+def _overdue_handlers(listing: JobListing, due_jobs: Iterable[FoundJobs]) -> set[str | None]:
+    """Return the handlers whose job that has been due longest is overdue. Only its record can show that."""
+    oldest_names = [found.jobs[0].job for found in due_jobs if found.jobs]
+    return {job.handler for job in listing.read(oldest_names) if missed_slots(job, listing.now_ms)}
 
 
 def _count_by_handler(listing: JobListing, query: FindJobs, limit: int) -> tuple[Counter[str], bool]:

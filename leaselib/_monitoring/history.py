@@ -40,23 +40,30 @@ def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout:
     if skip is not None and not _is_accounted_for(skip.slot, runs, gaps):  # As for a custom schedule.
         kind: GapKind = "overlap" if skip.reason == "overlap" else "skipped"
         gaps.append(Gap(skip.slot, skip.slot, 1, kind, format_skip_reason(skip)))
-    if len(runs) > limit:
+    if len(runs) > limit:  # The older runs were read only as context, so their gaps are not shown.
         gaps = [gap for gap in gaps if gap.is_listed or gap.last > runs[limit - 1].slot]
     return History(runs[:limit], sorted(gaps, reverse=True))
 
 
 def _is_accounted_for(slot: datetime, runs: Sequence[Run], gaps: Sequence[Gap]) -> bool:
-    has_run = any(run.slot == slot or (run.rerun_of == slot and run.status == "success") for run in runs)
-    return has_run or any(gap.first <= slot <= gap.last for gap in gaps)
+    """Return whether the history already shows a slot: as a run, as a successful rerun, or in a gap."""
+    for run in runs:
+        if run.slot == slot:
+            return True
+        if run.rerun_of == slot and run.status == "success":
+            return True
+    return any(gap.first <= slot <= gap.last for gap in gaps)
 
 
 def runs_at(store: Store, job: str, slots: Iterable[datetime], timeout: float) -> list[Run]:
     """Return the runs for those of the slots that have a readable one."""
     requests = [GetRun(job, to_ms(slot)) for slot in slots]
+    if not requests:
+        return []
     runs = []
-    for response in store.send_batch(requests, timeout) if requests else []:
+    for response in store.send_batch(requests, timeout):
         if isinstance(response, StoreError):
-            if response.job is None:
+            if response.job is None:  # The store has failed, and not just one record.
                 raise response
         elif response is not None:
             runs.append(response.to_run())

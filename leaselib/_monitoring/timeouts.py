@@ -35,8 +35,11 @@ def _may_still_run(job: JobView, run: Run, attempt: Attempt) -> bool:
 
 def _max_runtime_ms(job: JobView, runner: str) -> int | None:
     """Return the limit in the runner's own definition, or else in the one that is in force."""
-    definitions = [definition for definition in job.versions if runner in definition.instances] or job.versions
-    limit_ms = definitions[0].options.get("max_runtime_ms") if definitions else None
+    if not job.versions:
+        return None
+    own = [definition for definition in job.versions if runner in definition.instances]
+    definition = own[0] if own else job.versions[0]
+    limit_ms = definition.options.get("max_runtime_ms")
     return limit_ms if isinstance(limit_ms, int) else None
 
 
@@ -50,6 +53,9 @@ def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[dateti
     if attempt.outcome == "expired":
         return end - lease, False
     was_cancelled = attempt.outcome == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
-    if (was_cancelled or attempt.outcome in (None, "interrupted")) and end >= run.lease_end:
-        return (run.lease_end, True) if run.released else (run.lease_end - lease, False)
+    may_not_have_returned = was_cancelled or attempt.outcome in (None, "interrupted")
+    if may_not_have_returned and end >= run.lease_end:
+        if run.released:
+            return run.lease_end, True
+        return run.lease_end - lease, False  # This is the time of the last heartbeat.
     return end, attempt.outcome is not None

@@ -45,7 +45,8 @@ def upcoming_runs(
         limit: The maximum number of runs to return.
     """
     wanted = FindJobs("due", limit=offset + limit + 1)
-    wanted = wanted if after_ms is None else wanted._replace(min_ms=after_ms)
+    if after_ms is not None:
+        wanted = wanted._replace(min_ms=after_ms)
     if handler is None:
         wanted = wanted._replace(min_ms=max(wanted.min_ms, listing.now_ms))
         queries = list(_handler_queries(listing, wanted))
@@ -53,7 +54,8 @@ def upcoming_runs(
     else:
         queries = [wanted._replace(handler=handler)]
         members, truncated = [], False
-    members += [member for found in listing.store.send_requests(queries, listing.timeout) for member in found.jobs]
+    for found in listing.store.send_requests(queries, listing.timeout):
+        members += found.jobs
     times_ms = {name: time_ms for time_ms, name in sorted(members)[offset : offset + limit]}
     runs = [
         UpcomingRun(from_ms(times_ms[job.state.job]), job.state.job, job.handler, job.schedule_text)
@@ -66,13 +68,15 @@ def _handler_queries(listing: JobListing, wanted: FindJobs) -> Iterator[FindJobs
     pauses = listing.fleet.paused_handlers(listing.now_ms)
     for handler in sorted(listing.known_handlers):
         resumes_ms = pauses[handler].until_ms if handler in pauses else listing.now_ms
-        if resumes_ms is not None:
+        if resumes_ms is not None:  # A pause without an end holds all of the handler's jobs.
             yield wanted._replace(handler=handler, min_ms=max(wanted.min_ms, resumes_ms))
 
 
 def _code_runs(listing: JobListing, min_ms: int) -> tuple[list[IndexedJob], bool]:
     jobs, truncated = listing.sample("code")
-    slots = ((conditions.next_slot_ms(job, listing.now_ms), job.state.job) for job in jobs)
-    return [
-        IndexedJob(slot_ms, name) for slot_ms, name in slots if slot_ms is not None and slot_ms >= min_ms
-    ], truncated
+    runs = []
+    for job in jobs:
+        slot_ms = conditions.next_slot_ms(job, listing.now_ms)
+        if slot_ms is not None and slot_ms >= min_ms:
+            runs.append(IndexedJob(slot_ms, job.state.job))
+    return runs, truncated
