@@ -56,10 +56,10 @@ def upcoming_runs(
         members, truncated = [], False
     for found in listing.store.send_requests(queries, listing.timeout):
         members += found.jobs
-    times_ms = {name: time_ms for time_ms, name in sorted(members)[offset : offset + limit]}
+    slot_by_job = {name: time_ms for time_ms, name in sorted(members)[offset : offset + limit]}
     runs = [
-        UpcomingRun(from_ms(times_ms[job.state.job]), job.state.job, job.handler, job.schedule_text)
-        for job in listing.read(times_ms)
+        UpcomingRun(from_ms(slot_by_job[job.state.job]), job.state.job, job.handler, job.schedule_text)
+        for job in listing.read(slot_by_job)
     ]
     return UpcomingPage(runs, has_more=len(members) > offset + limit, truncated=truncated)
 
