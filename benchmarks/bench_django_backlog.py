@@ -25,9 +25,9 @@ ONE_OFFS = 1_000
 ROUNDS = 3
 BASELINE = "Never"
 POLICIES = {
-    BASELINE: {"uses_django": lambda: False},
-    "When the thread becomes idle (leaselib)": {"uses_django": workers.uses_django},
-    "After each run": {"close_stale_django_connections": workers.close_django_connections},
+    BASELINE: {"keeps_connections": lambda: False},
+    "When the thread becomes idle (leaselib)": {"keeps_connections": workers.keeps_connections},
+    "After each run": {"reset_connections": workers.close_connections},
 }
 
 

@@ -7,8 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 from leaselib._config.callables import check_runnable, describe, refuse_method, takes
-from leaselib._hosts.flask_contexts import call_and_pop_contexts
-from leaselib._hosts.isolation import call_isolated
+from leaselib._hosts.isolation import call_and_pop_contexts, call_isolated
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Event, Listener
