@@ -20,7 +20,7 @@ from leaselib.errors import StoreError
 POLL_INTERVAL_S = 0.1
 
 
-class DeadRun:
+class TakeoverWait:
     """One caller's wait for one dead run.
 
     Attributes:
@@ -37,25 +37,29 @@ class DeadRun:
         self._give_up_ms = clock.SYSTEM.boot_ms() + wait_ms
         self._deadline_ms = self._now_ms() + wait_ms
 
-    def have_continued(self, request_id: str, repaired_slot_ms: int | None = None) -> None:
+    def await_takeover(self, request_id: str, repaired_slot_ms: int | None = None) -> None:
         """Wait until the run is continued or closed, or the time is up. Its success also repairs `repaired_slot_ms`."""
         key = REQUEST_KEY_PREFIX + request_id
         request = RunRequest(self._deadline_ms, self.run.slot_ms, repaired_slot_ms)
         try:
             self._update({key: request.to_json(), LAST_REQUEST_KEY: request_id})
-            while self.run.status == "running" and not self.is_continued and self._wait_and_look():
-                pass
+            while self.run.status == "running" and not self.is_continued:
+                if not self._poll():
+                    break
         finally:
-            remainder = run_requests.after_caller_left(self.run.slot_ms, repaired_slot_ms)
+            remainder = None
+            if self.is_continued:
+                remainder = run_requests.after_caller_left(self.run.slot_ms, repaired_slot_ms)
             with suppress(StoreError):  # Housekeeping disposes of old requests.
-                self._update({key: remainder if self.is_continued else None})
+                self._update({key: remainder})
 
     def await_end(self) -> None:
         """Wait until the run has ended, or the time is up."""
-        while self.run.status == "running" and self._wait_and_look():
-            pass
+        while self.run.status == "running":
+            if not self._poll():
+                break
 
-    def _wait_and_look(self) -> bool:
+    def _poll(self) -> bool:
         """Read the run again after a moment. Return whether there is a reason and the time to look once more."""
         self._store._wait_for_reruns(POLL_INTERVAL_S)
         try:
@@ -68,7 +72,10 @@ class DeadRun:
         if run is None:
             return False  # It has been deleted.
         self.run = run
-        self.is_continued |= run.attempt > self._dead_attempt or run.live(now_ms) or run.status == "success"
+        was_taken_over = run.attempt > self._dead_attempt
+        runner_came_back = run.live(now_ms) or run.status == "success"
+        if was_taken_over or runner_came_back:
+            self.is_continued = True
         return now_ms < self._deadline_ms and clock.SYSTEM.boot_ms() < self._give_up_ms
 
     def _now_ms(self) -> int:
