@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.store_driver import StoreDriver
+from tests.contract.store_driver import StoreDriver
 from tests.support.store_registry import StoreUnderTest
 
 

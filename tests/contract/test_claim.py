@@ -10,7 +10,7 @@ import pytest
 
 from leaselib._model.views import Attempt, Run
 from leaselib.errors import ConfigurationError
-from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
 
 
 @pytest.mark.long_except(store_name=["memory"])

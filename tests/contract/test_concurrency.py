@@ -10,7 +10,7 @@ from typing import TypeVar
 import pytest
 
 from leaselib.stores._base import Store
-from tests.support.store_driver import JOB, StoreDriver, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, reported_run
 
 THREADS = 8
 T = TypeVar("T")

@@ -21,7 +21,7 @@ from leaselib._model.requests import (
     UpdateJobMetadata,
 )
 from leaselib._util.clock import to_ms
-from tests.support.store_driver import JOB, StoreDriver, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, reported_run
 
 ACTOR = "ann"
 REASON = 'a "quoted" ünicode\nreason'

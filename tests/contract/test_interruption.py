@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.store_driver import JOB, StoreDriver, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, reported_run
 
 
 def test_dead_run_is_interrupted_after_max_attempts(driver: StoreDriver) -> None:

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
 
 
 def test_newer_slot_is_refused_while_an_older_run_is_live(driver: StoreDriver) -> None:

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from tests.support.store_driver import JOB, StoreDriver, ms, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
 
 
 @pytest.mark.parametrize(("overlap", "outcome"), [("skip", "superseded"), ("allow", "late")])

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, Every
 from leaselib._model.registry import stored_definition_of
-from tests.support.store_driver import JOB
+from tests.contract.store_driver import JOB
 
 
 def put(driver, schedule=None, **options):

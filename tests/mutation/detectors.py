@@ -12,16 +12,16 @@ from dataclasses import dataclass
 import pytest
 
 from tests.model.explorer import Walk
-from tests.simulation import runner
-from tests.simulation.generator import LONG_RUN_SEEDS, make_plan
-from tests.simulation.real_store import simulate_on
-from tests.simulation.workday.runner import run_day
+from tests.seeded_core import runner
+from tests.seeded_core.generator import LONG_RUN_SEEDS, make_plan
+from tests.seeded_core.real_store import simulate_on
 from tests.stress.checks import check_report, run_scenario
 from tests.stress.scenarios import make_scenario
 from tests.support.deliberate_bug import BUG_VARIABLE
 from tests.support.programs import PROJECT_ROOT
 from tests.support.store_registry import STORES
 from tests.support.virtual_programs import empty_stores
+from tests.workdays.runner import run_day
 
 MAX_SEEDS = 400
 MAX_DAYS = 40

@@ -1,6 +1,6 @@
 """Select the simulated plans that can expose a bug."""
 
-from tests.simulation.generator import LONG_RUN_SEEDS
+from tests.seeded_core.generator import LONG_RUN_SEEDS
 
 
 def has_fault(kind):

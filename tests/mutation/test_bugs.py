@@ -4,7 +4,7 @@ import pytest
 
 from tests.mutation.bugs import BUGS
 from tests.mutation.detectors import installed
-from tests.simulation import runner
+from tests.seeded_core import runner
 from tests.support.history import INVARIANTS
 
 PAIRS = [

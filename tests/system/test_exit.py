@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.cluster import CLUSTER_STORES, Cluster, due_in, has_exited, slots_between
-from tests.support.scripts import link_dependencies, other_pythons
+from tests.system.scripts import link_dependencies, other_pythons
 
 pytestmark = [pytest.mark.extended, pytest.mark.system, pytest.mark.timing]
 

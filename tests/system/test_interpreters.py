@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.scripts import PYTHONS, run_script
+from tests.system.scripts import PYTHONS, run_script
 
 pytestmark = [pytest.mark.extended, pytest.mark.system]
 

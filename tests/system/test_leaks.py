@@ -88,7 +88,7 @@ def proxied(url):
 def running_child(store_url, leak="nothing"):
     pipe = subprocess.PIPE  # Also for stderr, because the child cannot write to a file while its disk is full.
     with proxied(store_url) as (url, proxy):
-        command = [sys.executable, "-m", "tests.support.leak_program", url, str(WORKERS), leak]
+        command = [sys.executable, "-m", "tests.system.leak_program", url, str(WORKERS), leak]
         with subprocess.Popen(command, cwd=PROJECT_ROOT, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as popen:
             try:
                 yield Child(popen, proxy)

@@ -10,8 +10,8 @@ import psutil
 import pytest
 
 from tests.support.cluster import has_exited
-from tests.support.scripts import Outcome, run_script, running_script, stored_runs
 from tests.support.waiting import until
+from tests.system.scripts import Outcome, run_script, running_script, stored_runs
 
 pytestmark = pytest.mark.system
 

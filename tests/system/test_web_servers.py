@@ -18,9 +18,9 @@ from tests.docs import pages
 from tests.support.dashboard import hidden_fields
 from tests.support.ports import free_port
 from tests.support.programs import PROJECT_ROOT, require_program, skip_missing
-from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES
 from tests.support.waiting import until
 from tests.support.web import Project, responds
+from tests.system.server_commands import APACHE_CONFIG, APACHE_MODULES
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 

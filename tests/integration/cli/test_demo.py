@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from leaselib.cli._demo.checks import RUNNERS
+from tests.integration.cli.terminal import TerminalProcess, terminal_environment
 from tests.support.processes import has_exited
-from tests.support.terminal import TerminalProcess, terminal_environment
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(60)]

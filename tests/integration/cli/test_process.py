@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.terminal import LEASELIB, TIMEOUT_S, TerminalProcess, terminal_environment
+from tests.integration.cli.terminal import LEASELIB, TIMEOUT_S, TerminalProcess, terminal_environment
 
 pytestmark = [pytest.mark.extended, pytest.mark.system]
 CYAN = "\x1b[36m"

@@ -18,7 +18,7 @@ from leaselib import At, ConfigurationError, Scheduler
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION, grants_sql
 from leaselib.stores.postgres._codec import encode_batch
-from tests.support import postgres_crash_program as crash_program
+from tests.integration.postgres import crash_program
 from tests.support.programs import PROJECT_ROOT
 from tests.support.sql_stores import (
     MS,

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from leaselib import Scheduler
+from tests.integration.redis.redis_schedulers import EventLog, ticking_schedulers
 from tests.support.claims import win
 from tests.support.redis_data import (
     EPOCH_KEY,
@@ -14,7 +15,6 @@ from tests.support.redis_data import (
     runs_key,
     slots_key,
 )
-from tests.support.redis_schedulers import EventLog, ticking_schedulers
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(120)]
 

@@ -13,16 +13,16 @@ import pytest
 
 from leaselib import SQLiteStore, StoreError
 from leaselib.stores.sqlite import _table
-from tests.support.history import liveness
-from tests.support.sql_stores import (
-    background_load,
-)
-from tests.support.sqlite_files import (
+from tests.integration.sqlite.sqlite_files import (
     UNLIMITED_LATENESS_S,
     child,
     claim,
     receive,
     slot,
+)
+from tests.support.history import liveness
+from tests.support.sql_stores import (
+    background_load,
 )
 
 pytestmark = pytest.mark.system

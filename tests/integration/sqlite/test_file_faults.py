@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from leaselib import SQLiteStore, StoreError
-from tests.support.sqlite_files import (
+from tests.integration.sqlite.sqlite_files import (
     UNLIMITED_LATENESS_S,
     check_integrity,
     child,

@@ -10,10 +10,7 @@ import pytest
 
 from leaselib import Every, Scheduler, SQLiteStore
 from leaselib._process import fork
-from tests.support.sql_stores import (
-    background_load,
-)
-from tests.support.sqlite_files import (
+from tests.integration.sqlite.sqlite_files import (
     CHILD_TIMEOUT_S,
     check_integrity,
     child,
@@ -22,6 +19,9 @@ from tests.support.sqlite_files import (
     pooled_file,
     receive,
     slot,
+)
+from tests.support.sql_stores import (
+    background_load,
 )
 from tests.support.waiting import until
 

@@ -4,7 +4,7 @@ from leaselib._core import AttemptState
 from tests.mutation.detectors import FailingTest, Simulated, Stress, Workday
 from tests.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
 from tests.mutation.table import bug, edit, edit_source, wrapper
-from tests.simulation.generator import LONG_RUN_SEEDS
+from tests.seeded_core.generator import LONG_RUN_SEEDS
 
 
 @wrapper("_core.state.attempt:ActiveAttempt.renew", Simulated("S17"))
@@ -240,7 +240,7 @@ edit(
 
 
 def _unit_test(name):
-    return FailingTest(f"unit/core/test_lost_slots.py::{name}")
+    return FailingTest(f"missing_work/core/test_lost_slots.py::{name}")
 
 
 edit(

@@ -51,7 +51,7 @@ edit(
     "_housekeeping.tidying:_tidy",
     "refresh_fleet=True",
     "refresh_fleet=False",
-    FailingTest("unit/monitoring/test_housekeeping.py::test_holder_that_starts_during_the_scan_is_seen"),
+    FailingTest("unit/housekeeping/test_expiry_and_tidying.py::test_holder_that_starts_during_the_scan_is_seen"),
 )
 edit(
     "dashboard_cancels_every_run",
@@ -91,5 +91,5 @@ edit(
     "_operations.transfer.exporting:_run_item",
     " or record.cancel_request is not None",
     "",
-    FailingTest("integration/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
+    FailingTest("unit/operations/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
 )

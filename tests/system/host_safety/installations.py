@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 
 from tests.support.programs import require_program, skip_missing
-from tests.support.server_commands import APACHE_CONFIG, APACHE_MODULES
 from tests.system.host_safety.site import Site
+from tests.system.server_commands import APACHE_CONFIG, APACHE_MODULES
 
 
 @contextlib.contextmanager

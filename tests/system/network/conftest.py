@@ -7,9 +7,9 @@ import pytest
 
 from leaselib import open_store
 from tests.support.postgres_servers import pgbouncer, postgres_server
-from tests.support.private_network import private_network
 from tests.support.redis_servers import RedisCluster, RedisServer, sentinel
 from tests.support.redis_tls import Certificates, tls_server
+from tests.system.network.private_network import private_network
 
 
 @pytest.fixture

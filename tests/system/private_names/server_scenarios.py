@@ -11,13 +11,13 @@ from leaselib._process.role import START_DELAY_S
 from tests.support.ports import free_port
 from tests.support.processes import signal_group
 from tests.support.programs import require_program
-from tests.support.server_commands import GUNICORN
 from tests.support.waiting import until
 from tests.support.web import responds
 from tests.system.host_safety.lifecycle_hosts import FILES, UWSGI
 from tests.system.host_safety.lifecycle_programs import PROBE
 from tests.system.host_safety.site import FORK_WARNING
 from tests.system.private_names.harness import PATIENCE_S, Scenario, run_to_the_end, stop_during_run
+from tests.system.server_commands import GUNICORN
 
 DELAYED_START_S = START_DELAY_S + 1
 """Nothing shows that a process has decided against starting, so wait until it would have started."""

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
 from leaselib.schedules._cron_parse import parse
-from tests.support import cron_oracle
 from tests.support.work import at_most_calls
+from tests.unit.schedules import cron_oracle
 
 UTC = timezone.utc
 

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron
-from tests.support import cron_oracle
-from tests.support.cron_fields import field
+from tests.unit.schedules import cron_oracle
+from tests.unit.schedules.cron_fields import field
 
 UTC = timezone.utc
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from leaselib import ConfigurationError, Cron
 from leaselib._util.clock import to_ms
 from leaselib.schedules import explain_schedule, parse_schedule
-from tests.support.cron_fields import field
+from tests.unit.schedules.cron_fields import field
 
 FIRST_DAY = date(2027, 12, 1)
 DAYS = 420

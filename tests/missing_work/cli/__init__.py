@@ -1,0 +1,1 @@
+"""The commands that show, rerun and dismiss missing work."""

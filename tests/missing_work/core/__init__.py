@@ -1,0 +1,1 @@
+"""How instances record missing work and run its repairs, on virtual time."""

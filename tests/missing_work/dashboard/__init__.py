@@ -1,0 +1,1 @@
+"""The pages that show, rerun and dismiss missing work."""

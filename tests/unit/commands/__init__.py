@@ -1,1 +1,0 @@
-"""The parts of the commands package that need no process."""

@@ -1,0 +1,1 @@
+"""Tests of the background scan: overdue jobs, expiry and tidying."""

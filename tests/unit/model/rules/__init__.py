@@ -1,0 +1,1 @@
+"""Tests of the lease rules, without a store."""

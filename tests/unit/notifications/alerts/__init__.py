@@ -1,0 +1,1 @@
+"""Tests of `Scheduler.on_problem`."""

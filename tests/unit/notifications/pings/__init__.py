@@ -1,0 +1,1 @@
+"""Tests of the pings to monitoring services."""

@@ -1,0 +1,1 @@
+"""Tests of PostgresStore that need no server."""

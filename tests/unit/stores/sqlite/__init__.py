@@ -1,0 +1,1 @@
+"""Tests of SQLiteStore's checks and errors."""
