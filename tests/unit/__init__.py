@@ -1,1 +1,1 @@
-"""Tests that need no server or child process. The layout mirrors the package."""
+"""One folder for each package. Few of these tests need a server or a child process, and those are marked `system`."""

@@ -1,4 +1,4 @@
-"""Code that several test files share lives in support modules."""
+"""Code that several test files share lives in helper modules."""
 
 import re
 
@@ -13,4 +13,4 @@ def test_no_file_imports_a_test_file():
         for path in (PROJECT_ROOT / "tests").rglob("*.py")
         for statement in IMPORT_OF_TEST_FILE.findall(path.read_text("utf-8"))
     ]
-    assert not found, "Move the shared code to tests/support."
+    assert not found, "Move the shared code to a module beside its users, or to tests/support."
