@@ -10,8 +10,8 @@ def describe_running_handler(attempt: ActiveAttempt) -> str:
     record, max_attempts = attempt.record, attempt.job.options.max_attempts
     if attempt.abort.hung:
         return f"{_subject(attempt)} is hung, so the shutdown did not wait for it."
-    used = record.attempt - record.handovers
-    if used >= max_attempts or attempt.abort.cancel_message is not None:
+    attempts_used = record.attempt - record.handovers
+    if attempts_used >= max_attempts or attempt.abort.cancel_message is not None:
         outlook = "It will not start again unless you rerun it"
     else:
         outlook = (
@@ -20,7 +20,7 @@ def describe_running_handler(attempt: ActiveAttempt) -> str:
         )
     return (
         f"{_subject(attempt)} is still running after the stop timeout. If this process exits, the run is cut off, "
-        f"which uses up attempt {used} of {max_attempts} (max_attempts). {outlook}. A web server also stops its "
+        f"which uses up attempt {attempts_used} of {max_attempts} (max_attempts). {outlook}. A web server also stops its "
         "workers routinely, as with --max-requests. Run long jobs in a dedicated worker, raise "
         "stop_timeout, or call ctx.checkpoint() and ctx.check() regularly so that the run is handed over."
     )
