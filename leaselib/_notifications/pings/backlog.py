@@ -94,12 +94,8 @@ class PingBacklog:
         number of dropped pings.
         """
         check = self._checks[name]
-        results = [ping for ping in check.pings if ping.event != "start"]
-        failures = [ping for ping in results if ping.event == "failed"]
-        unsent_starts = {ping.run for ping in check.pings if ping.event == "start"}
-        outdated = {ping.run for ping in results if ping.run in unsent_starts or ping.templates.start is None}
-        outdated -= {ping.run for ping in results[-1:] + failures[-1:]}
-        kept = [ping for ping in check.pings if ping.run not in outdated]
+        outdated_runs = _outdated_runs(check.pings)
+        kept = [ping for ping in check.pings if ping.run not in outdated_runs]
         dropped = len(check.pings) - len(kept)
         kept[0] = kept[0]._replace(retries=check.pings[0].retries)  # The backoff continues.
         check.pings = kept
@@ -122,3 +118,29 @@ class PingBacklog:
             del self._checks[name]
         self._size -= 1
         return pings.pop(0)
+
+
+def _outdated_runs(pings: list[CheckIn]) -> set[tuple[str, int]]:
+    """Return the ended runs that a service can do without, among the queued pings of one check."""
+    unsent_starts = set()
+    results = []
+    for ping in pings:
+        if ping.event == "start":
+            unsent_starts.add(ping.run)
+        else:
+            results.append(ping)
+
+    outdated = set()
+    latest_failure = None
+    for result in results:
+        service_awaits_result = result.templates.start is not None and result.run not in unsent_starts
+        if not service_awaits_result:
+            outdated.add(result.run)
+        if result.event == "failed":
+            latest_failure = result
+
+    if results:
+        outdated.discard(results[-1].run)
+    if latest_failure is not None:
+        outdated.discard(latest_failure.run)
+    return outdated

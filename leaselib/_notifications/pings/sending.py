@@ -176,13 +176,20 @@ class _Reporter:
 
     def check_slug(self, ping: CheckIn) -> None:
         """Warn if different job names lead to one check, where the pings of one job hide the silence of the other."""
-        if ping.templates.uses_slug and (other := self._job_by_check.setdefault(ping.check, ping.job)) != ping.job:
-            slug = slugify(ping.job)
-            shared = f"the slug {slug!r}" if slug == slugify(other) else "the part of their slugs that Sentry keeps"
-            self._warn_once(
-                f"Jobs {other!r} and {ping.job!r} share {shared}, and therefore one check on "
-                f"{self._host}. Give one of them its own ping URL."
-            )
+        if not ping.templates.uses_slug:
+            return
+        first_job = self._job_by_check.setdefault(ping.check, ping.job)
+        if first_job == ping.job:
+            return
+        slug = slugify(ping.job)
+        if slug == slugify(first_job):
+            shared = f"the slug {slug!r}"
+        else:
+            shared = "the part of their slugs that Sentry keeps"
+        self._warn_once(
+            f"Jobs {first_job!r} and {ping.job!r} share {shared}, and therefore one check on "
+            f"{self._host}. Give one of them its own ping URL."
+        )
 
     def _warn_once(self, message: str) -> None:
         if message not in self._warnings:
