@@ -60,16 +60,22 @@ def _warn() -> None:
         scheduler = _schedulers.get(id(value))
         if scheduler is None:
             continue
-        names = {other for other in variables if variables[other] is scheduler}
-        store_names = {other for other in variables if variables[other] is scheduler.store}
+        scheduler_names = _names_of(scheduler, variables)
+        store_names = _names_of(scheduler.store, variables)
         script = _parse_script(variables.get("__loader__"))
-        if script is not None and _only_registers_jobs(script, names, store_names) and not role.disabled_reason():
+        if script is None or not _only_registers_jobs(script, scheduler_names, store_names):
+            continue
+        if not role.disabled_reason():  # Otherwise a start would have run no jobs either.
             _log.warning(
                 "The script registered jobs but never started the scheduler, so it ran none of them. End it with "
                 "%s.run_forever(), or call %s.start() if something else keeps the program running.",
                 name,
                 name,
             )
+
+
+def _names_of(target: object, variables: dict[str, object]) -> set[str]:
+    return {name for name, value in variables.items() if value is target}
 
 
 def _parse_script(loader: object) -> ast.Module | None:
@@ -81,20 +87,24 @@ def _parse_script(loader: object) -> ast.Module | None:
         return None
 
 
-def _only_registers_jobs(script: ast.Module, names: set[str], store_names: set[str]) -> bool:
+def _only_registers_jobs(script: ast.Module, scheduler_names: set[str], store_names: set[str]) -> bool:
     """Return whether a script registers a job, and has no other use for the scheduler or its store."""
-    uses = 0
-    attributes = []
+    scheduler_uses = 0
+    scheduler_attributes = []
     for node in ast.walk(script):
-        if isinstance(node, ast.Constant) and node.value == "__main__":
-            return False  # The file is also meant to be imported, as by `leaselib worker`.
-        if isinstance(node, ast.Name) and node.id in names and isinstance(node.ctx, ast.Load):
-            uses += 1
-        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+        if isinstance(node, ast.Constant):
+            if node.value == "__main__":
+                return False  # The file is also meant to be imported, as by `leaselib worker`.
+        elif isinstance(node, ast.Name):
+            if node.id in scheduler_names and isinstance(node.ctx, ast.Load):
+                scheduler_uses += 1
+        elif isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
             if node.value.id in store_names:
-                return False
-            if node.value.id in names:
-                attributes.append(node.attr)
-    is_passed_on = uses > len(attributes)
-    methods = set(attributes) - _LISTENER_METHODS
-    return bool(methods) and methods <= _JOB_METHODS and not is_passed_on
+                return False  # The script manages jobs.
+            if node.value.id in scheduler_names:
+                scheduler_attributes.append(node.attr)
+
+    if scheduler_uses > len(scheduler_attributes):
+        return False  # The scheduler is passed to other code, which may start it.
+    methods = set(scheduler_attributes) - _LISTENER_METHODS
+    return bool(methods) and methods <= _JOB_METHODS
