@@ -51,8 +51,10 @@ def _drop_logged_copy(event: Event, hint: Hint) -> Event | None:
     sentry-sdk 2 creates events from log records by default, and recognizes a duplicate only within one thread.
     """
     record = hint.get("log_record")
-    if record is not None and record.exc_info and record.name == "leaselib.scheduler":
-        return None if hasattr(record.exc_info[1], _CAPTURED) else event
+    if record is None or record.name != "leaselib.scheduler":
+        return event
+    if record.exc_info and hasattr(record.exc_info[1], _CAPTURED):
+        return None
     return event
 
 
