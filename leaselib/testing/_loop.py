@@ -55,10 +55,13 @@ class EventLoop(VirtualClock):
             return False
         at_ms, _, _, owner, action = heapq.heappop(self._heap)
         self.now_ms = max(self.now_ms, at_ms)
-        if owner is None or not (owner.dead or owner.frozen_until_ms > self.now_ms):
-            action()
-        elif not owner.dead:
-            self.at(self.thawed_ms(owner), owner, action)
+        if owner is not None:
+            if owner.dead:
+                return True
+            if owner.frozen_until_ms > self.now_ms:
+                self.at(self.thawed_ms(owner), owner, action)
+                return True
+        action()
         return True
 
     def thawed_ms(self, owner: Process) -> int:
