@@ -33,6 +33,7 @@ def snapshot_changes(store: Store, before: Snapshot, after: Snapshot, timeout: f
 
     now = after.clock.now
     old_jobs = {job.name: job for job in before.jobs}
+    had_hidden_jobs = before.has_more or len(before.jobs) < before.counts["all"].value
     for job in after.jobs:
         old = old_jobs.get(job.name)
         if old is not None and old.error:
@@ -42,8 +43,10 @@ def snapshot_changes(store: Store, before: Snapshot, after: Snapshot, timeout: f
             continue
         old_runs = current_runs(old) if old else {}
         # A job that has only entered the selection may have a long history, which is not news.
-        was_hidden = old is None and (before.has_more or len(before.jobs) < before.counts["all"].value)
-        runs = ({} if was_hidden else _runs_between_polls(store, old_runs, job, timeout)) | current_runs(job)
+        was_hidden = old is None and had_hidden_jobs
+        runs = current_runs(job)
+        if not was_hidden:
+            runs = _runs_between_polls(store, old_runs, job, timeout) | runs
         for slot in sorted(runs):
             for text in run_changes(old_runs.get(slot), runs[slot], before.clock.now, now):
                 yield f"{job.name}  slot {format_time(slot, now)}  {text}"
@@ -79,17 +82,24 @@ def _runs_between_polls(store: Store, old_runs: RunsBySlot, job: JobView, timeou
     new_runs = current_runs(job)
     old_latest = max(old_runs, default=None)
     if old_runs.keys() <= new_runs.keys() and old_latest == max(new_runs, default=None):
-        return {}
+        return {}  # No run has left the view, and no later one has begun.
     history: list[Run] = []
     try:
         for limit in HISTORY_LIMITS:
             history = store.runs(job.name, limit, timeout=timeout)
-            if len(history) < limit or (old_runs and history[-1].slot <= min(old_runs)):
-                break
+            if len(history) < limit:
+                break  # This is the whole history.
+            if old_runs and history[-1].slot <= min(old_runs):
+                break  # It reaches back to the last poll.
     except StoreError as error:
         if error.job is None:  # Otherwise an old record is malformed, and the current runs can still be reported.
             raise
-    return {run.slot: run for run in history if old_latest is None or run.slot > old_latest or run.slot in old_runs}
+    runs = {}
+    for run in history:
+        is_new = old_latest is None or run.slot > old_latest
+        if is_new or run.slot in old_runs:  # A run of the last poll may have ended since.
+            runs[run.slot] = run
+    return runs
 
 
 def run_changes(old: Run | None, new: Run, old_time: datetime, now: datetime) -> Iterator[str]:

@@ -91,14 +91,11 @@ def _describe_settings(job: JobView, now: datetime) -> dict[Condition, str]:
     if job.rescheduled:
         lines[Condition.RESCHEDULED] = f"rescheduled to {job.rescheduled.schedule} {_attribution(job.rescheduled, now)}"
     if len(active) > 1:
-        functions_differ = len({definition.function for definition in active} - {None}) > 1
-        definitions = "; ".join(
-            _describe_definition(definition, with_function=functions_differ) for definition in active[:MAX_DEFINITIONS]
-        )
-        lines[Condition.DEFINITIONS_DIFFER] = f"job definitions differ: {definitions}"
+        lines[Condition.DEFINITIONS_DIFFER] = f"job definitions differ: {_describe_definitions(active)}"
+    is_defined_in_code = job.handler is None and bool(job.versions)
     if job.handler_missing:
         lines[Condition.NO_INSTANCE] = f"no running instance has the handler {job.handler}"
-    elif job.handler is None and job.versions and not active:
+    elif is_defined_in_code and not active:
         last_seen = max(definition.until for definition in job.versions)
         lines[Condition.NO_INSTANCE] = f"no running instance has this job; last seen {format_time(last_seen, now)}"
     return lines
@@ -144,10 +141,18 @@ def _describe_stored(job: JobView) -> str:
     return f"stored job{finished}: handler {job.handler}, arguments {arguments}"
 
 
-def _describe_definition(definition: JobDefinition, *, with_function: bool) -> str:
-    function = f"{definition.function}, " if with_function and definition.function else ""
-    options = "".join(f", {name}={value}" for name, value in definition.options.items())
-    return f"{function}{definition.schedule}{options} on {abbreviate_names(definition.running_instances)}"
+def _describe_definitions(definitions: Sequence[JobDefinition]) -> str:
+    """Describe the first definitions of a job. Their functions are named only if they differ."""
+    known_functions = {definition.function for definition in definitions} - {None}
+    texts = []
+    for definition in definitions[:MAX_DEFINITIONS]:
+        text = f"{definition.schedule}"
+        if definition.function and len(known_functions) > 1:
+            text = f"{definition.function}, {text}"
+        for name, value in definition.options.items():
+            text += f", {name}={value}"
+        texts.append(f"{text} on {abbreviate_names(definition.running_instances)}")
+    return "; ".join(texts)
 
 
 def abbreviate_names(names: Sequence[str]) -> str:

@@ -28,6 +28,11 @@ def encode_view(view: Any, *omitted: str) -> JsonObject:
     return {field.name: getattr(view, field.name) for field in fields(view) if field.name not in omitted}
 
 
+def encode_optional_view(view: Any) -> JsonObject | None:
+    """Encode a dataclass as `encode_view` does, and leave None as it is."""
+    return None if view is None else encode_view(view)
+
+
 def mark_capped(slot_count: int) -> JsonObject:
     """Return the key that marks a number of slots as a lower bound, if it is one."""
     return {"capped": True} if slot_count >= MAX_SKIP_COUNT else {}
@@ -56,8 +61,7 @@ def print_status(store: Store, args: argparse.Namespace, *, tokens: bool = False
 def _encode_snapshot(snapshot: Snapshot, *, tokens: bool, limit: int | None) -> JsonObject:
     """Encode a snapshot, with all running instances and up to `limit` others."""
     clock = snapshot.clock
-    former = [instance for instance in snapshot.instances if not instance.alive]
-    omitted = {id(instance) for instance in former[limit or DEFAULT_FORMER_INSTANCES :]}
+    instances = _limit_former_instances(snapshot.instances, limit or DEFAULT_FORMER_INSTANCES)
     return {
         "reachable": True,
         "now": clock.now,
@@ -66,15 +70,28 @@ def _encode_snapshot(snapshot: Snapshot, *, tokens: bool, limit: int | None) -> 
         "epoch": clock.epoch or None,
         "malformed": len(snapshot.errors),
         "jobs": [_encode_job(job, clock.now, tokens=tokens) for job in snapshot.jobs],
-        "instances": [encode_instance(instance) for instance in snapshot.instances if id(instance) not in omitted],
+        "instances": [encode_instance(instance) for instance in instances],
         "job_counts": {state: count.value for state, count in snapshot.counts.items()},
         "job_counts_capped": [state for state, count in snapshot.counts.items() if count.capped],
         "more_jobs": snapshot.has_more or snapshot.search_incomplete,
-        "more_instances": len(omitted),
+        "more_instances": len(snapshot.instances) - len(instances),
         "lost_slots": snapshot.lost_slots.value,
         "paused_handlers": snapshot.paused_handlers,
         "warnings": [],  # Programs written for 0.3 may read this key.
     }
+
+
+def _limit_former_instances(instances: list[Instance], limit: int) -> list[Instance]:
+    """Return all running instances and the first `limit` others, in their original order."""
+    kept = []
+    former_count = 0
+    for instance in instances:
+        if instance.alive:
+            kept.append(instance)
+        elif former_count < limit:
+            kept.append(instance)
+            former_count += 1
+    return kept
 
 
 def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
@@ -91,9 +108,9 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "last": encode(job.last) if job.last else None,
         "unfinished": [encode(run) for run in job.unfinished],
         "counts": {status: job.counts.get(status, 0) for status in ("running", "success", "failed", "interrupted")},
-        "skipped": job.skipped and encode_view(job.skipped),
-        "paused": job.paused and encode_view(job.paused),
-        "rescheduled": job.rescheduled and encode_view(job.rescheduled),
+        "skipped": encode_optional_view(job.skipped),
+        "paused": encode_optional_view(job.paused),
+        "rescheduled": encode_optional_view(job.rescheduled),
         "error": job.error,
         "counted": sum(job.counts.values()),
         "failed": job.failed,
@@ -110,7 +127,7 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
         "failed_slots": job.failed_slots,
         "needs_rerun": job.needs_rerun,
         "queued_reruns": job.queued_reruns,
-        "handler_paused": job.handler_paused and encode_view(job.handler_paused),
+        "handler_paused": encode_optional_view(job.handler_paused),
     }
 
 
@@ -121,7 +138,7 @@ def encode_handler(summary: HandlerSummary) -> JsonObject:
         **{name: count.value for name, count in counts.items()},
         "counts_capped": [name for name, count in counts.items() if count.capped],
         "oldest_due": summary.oldest_due,
-        "paused": summary.paused and encode_view(summary.paused),
+        "paused": encode_optional_view(summary.paused),
         "instances": summary.instances,
         "hung_on": summary.hung_on,
         "blocked_on": summary.hung_on,

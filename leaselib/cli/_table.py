@@ -41,11 +41,11 @@ def format_table(columns: Sequence[str], rows: Sequence[Row], optional: Sequence
 
     On a narrow terminal the `optional` columns are dropped first, in order. Then text is truncated.
     """
-    escaped = [Row({column: column for column in columns})]
-    for row in rows:
-        cells = {column: escape(row.cells.get(column, "-")) for column in columns if row.cells}
-        escaped.append(Row(cells, row.details))
-    widths = {column: max(display_width(row.cells.get(column, "")) for row in escaped) for column in columns}
+    header = Row({column: column for column in columns})
+    escaped = [header] + [_escape_cells(row, columns) for row in rows]
+    widths = {}
+    for column in columns:
+        widths[column] = max(display_width(row.cells.get(column, "")) for row in escaped)
     available = _output.terminal_width()
     if available is not None:
         _drop_optional_columns(widths, optional, available)
@@ -53,16 +53,30 @@ def format_table(columns: Sequence[str], rows: Sequence[Row], optional: Sequence
 
     lines = []
     for row in escaped:
-        if not row.cells:
-            lines += [line for detail in row.details for line in wrap(detail, DETAIL_INDENT)]
-            continue
-        texts = [
-            _format_cell(column, row.cells[column], width, on_terminal=available is not None)
-            for column, width in widths.items()
-        ]
+        lines += _format_row(row, widths, on_terminal=available is not None)
+    return lines
+
+
+def _escape_cells(row: Row, columns: Sequence[str]) -> Row:
+    """Return the row with an escaped cell in each column. A row without cells stays without."""
+    if not row.cells:
+        return row
+    cells = {column: escape(row.cells.get(column, "-")) for column in columns}
+    return Row(cells, row.details)
+
+
+def _format_row(row: Row, widths: dict[str, int], *, on_terminal: bool) -> list[str]:
+    """Return the line of a row's cells, if it has any, and those of its details."""
+    lines = []
+    indent = ""
+    if row.cells:
+        texts = []
+        for column, width in widths.items():
+            texts.append(_format_cell(column, row.cells[column], width, on_terminal=on_terminal))
         lines.append(SEPARATOR.join(texts).rstrip())
-        for detail in row.details:
-            lines.extend(wrap(" " * DETAIL_INDENT + detail, DETAIL_INDENT))
+        indent = " " * DETAIL_INDENT
+    for detail in row.details:
+        lines += wrap(indent + detail, DETAIL_INDENT)
     return lines
 
 
