@@ -125,23 +125,26 @@ class IndexUpkeep:
         deadline: Deadline,
     ) -> list[Any]:
         """Return the response to each request."""
+        # A read should see this process's own changes. But marking them early must not delay a claim or a heartbeat.
         is_urgent = has_lease_requests(batch)
         if any(isinstance(request, requests.ListJobs) for request in batch):
             self._mark_changed(deadline, force=not is_urgent)
         token = randomness.SYSTEM.token()
-        jobs = list(dict.fromkeys(request.job for request in batch if isinstance(request, _ANNOUNCED)))
-        stamps = self._announce(jobs, token, deadline, is_urgent=is_urgent)
+        stamps = self._announce(_jobs_to_announce(batch), token, deadline, is_urgent=is_urgent)
 
         refusals = [_refusal(request, stamps) for request in batch]
         accepted = [request for request, refusal in zip(batch, refusals, strict=True) if refusal is None]
         accepted_responses = iter(execute_on_jobs(accepted, deadline))
-        responses = [refusal or next(accepted_responses) for refusal in refusals]
 
-        for request, response in zip(batch, responses, strict=True):
+        responses = []
+        for request, refusal in zip(batch, refusals, strict=True):
+            response = next(accepted_responses) if refusal is None else refusal
+            responses.append(response)
             self._remember_change(request, response)
             if isinstance(request, _ANNOUNCED) and isinstance(response, StoreError):
                 stamps.pop(request.job, None)  # The write may still arrive, so its announcement must stay.
         self._store_entries(stamps, token, deadline)
+        # The searches of this batch run after it, so they see these marks.
         is_search = any(isinstance(request, requests.FindJobs) for request in batch)
         self._mark_changed(deadline, force=is_search and not is_urgent)
         return responses
@@ -152,23 +155,35 @@ class IndexUpkeep:
         """Return each job's stamp, or the error that prevented its announcement."""
         if not jobs:
             return {}
-        if is_urgent and (failure := self._changed.recent_failure()):
-            return dict.fromkeys(jobs, failure)
+        if is_urgent:  # Claims and heartbeats must not wait again for an index node that has just failed.
+            failure = self._changed.recent_failure()
+            if failure is not None:
+                return dict.fromkeys(jobs, failure)
         duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
         operations = [self._executor.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
-        deadline = brief_deadline(deadline) if is_urgent else Deadline(deadline.left() / 2)
+        if is_urgent:
+            deadline = brief_deadline(deadline)
+        else:
+            deadline = Deadline(deadline.left() / 2)  # Leave time for the writes themselves.
         results = self._executor.run(operations, deadline)
+        nodes = {result.node for result in results if isinstance(result, Result)}
         try:
-            for node in {result.node for result in results if isinstance(result, Result)}:
+            for node in nodes:
                 self._executor.wait_for_replicas(node, deadline)
-        except StoreError as error:
+        except StoreError as error:  # A failover could lose the marks.
             results = [error] * len(jobs)
-        if failure := next((result for result in results if isinstance(result, StoreError)), None):
-            self._changed.record_failure(failure)
-        return {
-            job: result if isinstance(result, StoreError) else result.value
-            for job, result in zip(jobs, results, strict=True)
-        }
+
+        stamps: dict[str, str | StoreError] = {}
+        errors = []
+        for job, result in zip(jobs, results, strict=True):
+            if isinstance(result, StoreError):
+                stamps[job] = result
+                errors.append(result)
+            else:
+                stamps[job] = result.value
+        if errors:
+            self._changed.record_failure(errors[0])
+        return stamps
 
     def _remember_change(self, request: AnyRequest, response: object) -> None:
         if isinstance(request, ClaimRequest) and isinstance(response, ClaimResponse):
@@ -207,6 +222,12 @@ class IndexUpkeep:
             error = next(iter(errors.values()))
             self._changed.record_failure(error)
             _log.warning("Could not update the job list, so the status command may be out of date: %s", error)
+
+
+def _jobs_to_announce(batch: Sequence[AnyRequest]) -> list[str]:
+    """Return the jobs that the batch updates or deletes, each once and in order."""
+    jobs = [request.job for request in batch if isinstance(request, _ANNOUNCED)]
+    return list(dict.fromkeys(jobs))
 
 
 def _refusal(request: AnyRequest, stamps: dict[str, str | StoreError]) -> StoreError | None:
