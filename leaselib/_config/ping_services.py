@@ -75,6 +75,10 @@ def _with_slug(url: SplitResult) -> SplitResult:
 
 def _with_query(url: SplitResult, **parameters: str) -> str:
     """Set query parameters, and leave the others exactly as they were written."""
-    kept = [pair for pair in url.query.split("&") if pair and pair.partition("=")[0] not in parameters]
+    kept = []
+    for pair in url.query.split("&"):
+        name = pair.partition("=")[0]
+        if pair and name not in parameters:
+            kept.append(pair)
     added = [f"{name}={value}" for name, value in parameters.items()]
     return url._replace(query="&".join([*kept, *added])).geturl()

@@ -24,7 +24,10 @@ def find_python() -> str:
     candidates = [prefix / "bin" / name, prefix / "Scripts" / name, prefix / name]
     executable = Path(sys.executable or "")
     if executable.name.lower().startswith(("python", "pypy")):
-        candidates.insert(0 if prefix in executable.parents else len(candidates), executable)
+        if prefix in executable.parents:
+            candidates.insert(0, executable)
+        else:  # It may be an unrelated Python, so it is the last resort.
+            candidates.append(executable)
     for candidate in candidates:
         if candidate.is_file() and os.access(candidate, os.X_OK):
             return str(candidate)

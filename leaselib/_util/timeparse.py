@@ -221,16 +221,22 @@ def _parse_month(text: str) -> int:
 def _parse_clock(text: str) -> tuple[time, str] | None:
     """Return a time of day and the text of its zone, or None if the text is not a time of day."""
     match = _CLOCK.fullmatch(re.sub(r"^noon\b", "12:00", text, flags=_FLAGS))
-    if match is None or not (match["minute"] or match["half"]):
+    if match is None:
         return None
+    if not match["minute"] and not match["half"]:
+        return None  # A bare number is not a time of day.
     hour = int(match["hour"])
     if match["half"]:
         if not 1 <= hour <= 12:
             raise ParseError("With am or pm, the hour must be from 1 to 12.")
-        hour = hour % 12 + (12 if match["half"].lower() == "p" else 0)
+        hour %= 12  # 12 am is midnight, and 12 pm is noon.
+        if match["half"].lower() == "p":
+            hour += 12
+    minute = int(match["minute"] or 0)
+    second = int(match["second"] or 0)
     microsecond = int((match["fraction"] or "")[:6].ljust(6, "0"))
     try:
-        return time(hour, int(match["minute"] or 0), int(match["second"] or 0), microsecond), match["zone"] or ""
+        return time(hour, minute, second, microsecond), match["zone"] or ""
     except ValueError:
         raise ParseError("That time of day does not exist.") from None
 

@@ -16,11 +16,10 @@ from leaselib.stores import is_safe_to_show
 def current_invocation(url: str | None, default_url: str | None, host_program: Sequence[str]) -> Invocation:
     """Return how to run another command on `url`. Only `host_program`, if there is one, knows `default_url`."""
     implied_url = default_url if host_program else os.environ.get(URL_VARIABLE)
-    return Invocation(
-        program=tuple(host_program or _own_program()),
-        url=url if url and is_safe_to_show(url) else URL_PLACEHOLDER,
-        needs_url=url != implied_url,
-    )
+    shown_url = URL_PLACEHOLDER
+    if url and is_safe_to_show(url):
+        shown_url = url
+    return Invocation(program=tuple(host_program or _own_program()), url=shown_url, needs_url=url != implied_url)
 
 
 def find_host_program(options: Sequence[str]) -> list[str]:

@@ -45,14 +45,17 @@ def service(health_port: int | None, default_stop_timeout_ms: int | None = None)
 
 def _announce_wait(scheduler: Scheduler) -> None:
     runtime = scheduler._internals.launcher.runtime
-    attempts = [] if runtime is None else runtime.attempts()
-    names = sorted({attempt.job.name for attempt in attempts if not attempt.abort.hung})
+    if runtime is None:
+        return
+    names = sorted({attempt.job.name for attempt in runtime.attempts() if not attempt.abort.hung})
     if not names:
         return
-    more = f" and {len(names) - MAX_ANNOUNCED_JOBS} more" if len(names) > MAX_ANNOUNCED_JOBS else ""
+    listed = ", ".join(names[:MAX_ANNOUNCED_JOBS])
+    if len(names) > MAX_ANNOUNCED_JOBS:
+        listed += f" and {len(names) - MAX_ANNOUNCED_JOBS} more"
     timeout_s = scheduler._internals.stop_timeout_ms / 1000
     with suppress(OSError):  # After SIGHUP, the terminal is gone.
         print_error(
             f"Stopping. Waiting up to {timeout_s:g} s (stop_timeout) for running jobs: "
-            f"{', '.join(names[:MAX_ANNOUNCED_JOBS])}{more}. Press Ctrl-C to cut them off."
+            f"{listed}. Press Ctrl-C to cut them off."
         )

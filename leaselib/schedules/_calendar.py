@@ -60,10 +60,13 @@ def format_fields(given: Mapping[str, object]) -> str:
 def _format_value(name: str, value: Any) -> str:
     is_list = isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping)
     try:
-        items = [_format_item(item) for item in (islice(value, syntax.MAX_LENGTH) if is_list else [value])]
+        given = islice(value, syntax.MAX_LENGTH) if is_list else [value]  # An iterable may be huge.
+        items = [_format_item(item) for item in given]
     except TypeError:
         raise _field_error(name, value) from None
-    text = ",".join(sorted(items) if isinstance(value, set | frozenset) else items)  # Set order differs by process.
+    if isinstance(value, set | frozenset):
+        items.sort()  # Set order differs by process.
+    text = ",".join(items)
     syntax.check_length(name, text)
     text = syntax.abbreviate_names(" ".join(text.lower().split()))
     text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
@@ -152,7 +155,10 @@ def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...
 
 def _field_error(name: str, value: object, cause: str = "") -> ConfigurationError:
     advice = _weekday_advice(value) if name == "weekday" else _number_advice(name)
-    shown = f"{value!r:.100}" if not isinstance(value, int) or value.bit_length() < 64 else "a very large number"
+    if isinstance(value, int) and value.bit_length() >= 64:
+        shown = "a very large number"
+    else:
+        shown = f"{value!r:.100}"
     return ConfigurationError(f"{name}={shown} is invalid or ambiguous.{cause} {advice}")
 
 

@@ -39,9 +39,15 @@ def _expression_warnings(schedule: Cron) -> list[str]:
 def _short_month_warnings(schedule: Cron) -> list[str]:
     """Warn if some months have none of the days. February alone, as in `0 0 29 2 *`, asks for leap years."""
     fields = schedule._fields
-    if fields.last_day or fields.either_day or not fields.days or len(fields.months) == 1:
+    if fields.last_day or fields.either_day:
+        return []  # The last day or a weekday matches in every month.
+    if not fields.days or len(fields.months) == 1:
         return []
-    short = [month for month in fields.months if calendar.monthrange(_COMMON_YEAR, month)[1] < fields.days[0]]
+    short = []
+    for month in fields.months:
+        _, length = calendar.monthrange(_COMMON_YEAR, month)
+        if length < fields.days[0]:
+            short.append(month)
     if not short:
         return []
     names = ", ".join(calendar.month_name[month] for month in short)
@@ -68,7 +74,8 @@ def _advice(columns: list[str], fields: CronFields) -> Iterator[str]:
         once = " ".join(["0"] * count + columns[count:])
         yield f"The leading * matches every {units[0][0]}. Write {once!r} to run once, or 0-59 for the * to confirm it."
     for (unit, size), column in zip(units, columns, strict=False):
-        if (step := re.fullmatch(r"\*/(\d+)", column)) and size / 2 < int(step[1]) < size:
+        step = re.fullmatch(r"\*/(\d+)", column)
+        if step and size / 2 < int(step[1]) < size:
             yield f"The step {column} restarts at {unit} 0. For equal gaps, use every({unit}s={step[1]})."
 
 
@@ -76,7 +83,8 @@ def _count_forgotten_fields(columns: list[str]) -> int:
     """Count the leading stars. Before a range of times, such as `9-17`, they are deliberate."""
     for count, column in enumerate(columns):
         if column not in ("*", "?"):
-            return 0 if "-" in column and count < len(columns) - _DATE_COLUMNS else count
+            is_time_range = "-" in column and count < len(columns) - _DATE_COLUMNS
+            return 0 if is_time_range else count
     return 0
 
 
@@ -88,15 +96,24 @@ def _wants_both_days(fields: CronFields) -> bool:
     if not fields.either_day or (fields.days, fields.weekdays) == (ALL_DAYS, ALL_WEEKDAYS):
         return False
     has_day_range = any({day + 1, day + 2} <= set(fields.days) for day in fields.days)
-    return has_day_range or len(fields.weekdays) >= 5 or (fields.days, fields.weekdays) == ((13,), (_FRIDAY,))
+    has_working_week = len(fields.weekdays) >= 5
+    is_friday_13th = (fields.days, fields.weekdays) == ((13,), (_FRIDAY,))
+    return has_day_range or has_working_week or is_friday_13th
 
 
 def _has_seconds_last(columns: list[str]) -> bool:
     """Return whether six fields are unusual as they stand, and plausible in croniter's order."""
     first, _, hour, *_, last = columns
-    typical_seconds = last == "0" or last.startswith("*/")
-    unusual = (typical_seconds and (first != "0" or hour == "*")) or (first == "*" and last.isdecimal())
+    if first == "*" and last.isdecimal():  # As it stands, this is due every second, on one weekday.
+        is_unusual = True
+    else:
+        ends_with_typical_seconds = last == "0" or last.startswith("*/")
+        has_typical_start = first == "0" and hour != "*"
+        is_unusual = ends_with_typical_seconds and not has_typical_start
+    if not is_unusual:
+        return False
     try:
-        return unusual and bool(parse(" ".join([last, *columns[:-1]])))
+        parse(" ".join([last, *columns[:-1]]))
     except ConfigurationError:
         return False
+    return True

@@ -74,7 +74,8 @@ class Checkpointer:
         try:
             if occasion == "read":
                 version = self._db.execute("PRAGMA data_version").fetchall()
-                is_wanted, self._seen_version = version == self._seen_version, version
+                is_wanted = version == self._seen_version  # Nobody has committed since the last look.
+                self._seen_version = version
             else:
                 is_overdue = now_s() - self._up_to_date_s >= MAX_WAIT_FOR_PAUSE_S
                 is_wanted = occasion == "claim" or self._was_empty or is_overdue
