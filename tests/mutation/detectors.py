@@ -14,7 +14,7 @@ import pytest
 from tests.model.explorer import Walk
 from tests.seeded_core import runner
 from tests.seeded_core.generator import LONG_RUN_SEEDS, make_plan
-from tests.seeded_core.real_store import simulate_on
+from tests.seeded_core.real_store import check_plan_on
 from tests.stress.checks import check_report, run_scenario
 from tests.stress.scenarios import make_scenario
 from tests.support.deliberate_bug import BUG_VARIABLE
@@ -65,8 +65,8 @@ class Walks:
 
 
 @dataclass(frozen=True)
-class Simulated:
-    """A simulated cluster violates the invariant. `requires(plan)` shortens the search to the plans that can."""
+class SeededCore:
+    """A seeded cluster violates the invariant. `requires(plan)` shortens the search to the plans that can."""
 
     invariant: str
     requires: Callable = lambda plan: True
@@ -85,8 +85,8 @@ class Simulated:
 
 
 @dataclass(frozen=True)
-class SimulatedOnStore:
-    """A simulated cluster with long runs violates the invariant on a real store."""
+class SeededCoreOnStore:
+    """A seeded cluster with long runs violates the invariant on a real store."""
 
     invariant: str
     store: str
@@ -94,7 +94,7 @@ class SimulatedOnStore:
 
     def detects(self, bug, request):
         with installed(bug), STORES[self.store].factory(request.getfixturevalue("tmp_path")) as store:
-            return any(self.invariant in _ids(simulate_on(store, make_plan(seed))[1]) for seed in LONG_RUN_SEEDS[:3])
+            return any(self.invariant in _ids(check_plan_on(store, make_plan(seed))[1]) for seed in LONG_RUN_SEEDS[:3])
 
 
 @dataclass(frozen=True)

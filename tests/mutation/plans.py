@@ -1,4 +1,4 @@
-"""Select the simulated plans that can expose a bug."""
+"""Select the seeded core's plans that can expose a bug."""
 
 from tests.seeded_core.generator import LONG_RUN_SEEDS
 

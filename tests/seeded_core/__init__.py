@@ -1,11 +1,10 @@
-"""Simulate clusters of real coordinators in one thread on virtual time. A seed determines the whole history.
+"""The seeded core: clusters of real coordinators in one thread on virtual time. A seed determines the whole history.
 
 - `generator` derives a `plan` of jobs and faults from a seed; `pairs` enumerates plans with two faults.
 - `cluster` executes a plan with `member` instances, a faulty `network`, the `injector` and a recording `store`.
   `real_store` sends the same requests to SQLite, Redis or PostgreSQL.
 - `monitor` checks each instance while it runs, and `checks` evaluates the finished history.
 - `runner` runs many seeds and shrinks failures, and `timeline` prints a history.
-- `workday` is a separate simulation of real schedulers on virtual threads, with stored jobs, clients and alerts.
 
 See `python -m tests.seeded_core --help`.
 """

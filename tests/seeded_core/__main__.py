@@ -1,4 +1,4 @@
-"""Search simulated clusters with random faults for violations of the invariants.
+"""Search seeded clusters with random faults for violations of the invariants.
 
 Each failure prints a command that replays it. The exit code is 1 if an invariant was violated, or if at least 2000
 seeds never reached some branch.
@@ -92,7 +92,7 @@ def _parse_indexes(text, count):
 
 
 def _replay(plan, kept):
-    cluster, violations = runner.simulate(plan.keeping(kept))
+    cluster, violations = runner.check_plan(plan.keeping(kept))
     print("Times are milliseconds since the start. Slots are on the store's clock.")
     print("\n".join(format_timeline(cluster, kept)))
     for violation in violations:

@@ -12,7 +12,7 @@ from leaselib._housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from tests.seeded_core.cluster import Cluster
 from tests.seeded_core.plan import OUTAGES
-from tests.seeded_core.store import SimulatedStore
+from tests.seeded_core.store import RecordingStore
 from tests.support import history
 from tests.support.harness import START_MS
 from tests.support.history import Violation, guarantees, liveness, processes
@@ -28,7 +28,7 @@ MAX_HOLD_MS = 10_000
 """How long a slot may wait for the run of an earlier slot that started after it was due."""
 
 
-def simulate(plan, store_factory=SimulatedStore):
+def check_plan(plan, store_factory=RecordingStore):
     """Execute a plan, and return the cluster and the violations."""
     cluster = Cluster(plan, store_factory).execute_plan()
     violations = [

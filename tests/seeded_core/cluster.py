@@ -15,18 +15,18 @@ from tests.seeded_core.injector import FaultInjector
 from tests.seeded_core.member import Member
 from tests.seeded_core.monitor import THAW_MS
 from tests.seeded_core.plan import DISTURBANCES, MAX_REQUEST_MS, SLOWDOWNS
-from tests.seeded_core.store import SimulatedStore
+from tests.seeded_core.store import RecordingStore
 from tests.support.harness import START_MS, StoreClock, Work, World
 from tests.support.history import Entry, History, JobProfile
 from tests.support.history.job_model import has_lapsed
 
 
 class Cluster(World):
-    """A simulated cluster.
+    """A seeded cluster.
 
     Args:
         plan: The plan to execute.
-        store_factory: Called like `SimulatedStore` at the start and after each reset.
+        store_factory: Called like `RecordingStore` at the start and after each reset.
 
     Attributes:
         members: All instances, including dead ones.
@@ -40,7 +40,7 @@ class Cluster(World):
             the handler may overlap its successor and lose its checkpoint. S1, S17 and S21 do not apply to it.
     """
 
-    def __init__(self, plan, store_factory=SimulatedStore):
+    def __init__(self, plan, store_factory=RecordingStore):
         super().__init__(plan.seed)
         self.plan = plan
         self.members = []

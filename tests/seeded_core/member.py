@@ -1,4 +1,4 @@
-"""An instance of a simulated cluster, with drifting clocks and a faulty network."""
+"""An instance of a seeded cluster, with drifting clocks and a faulty network."""
 
 import json
 import math

@@ -1,4 +1,4 @@
-"""The jobs, instances and faults of one simulation. Times are milliseconds since its start."""
+"""The jobs, instances and faults of one seed. Times are milliseconds since its start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Run a simulation against a real store whose clock is held at the simulated time.
+"""Run a plan against a real store whose clock is held at the virtual time.
 
 Instances receive the real store's responses. Each request also runs on the in-memory rules, which record the decisions
 for the checkers. The two stores must agree on every decision and on the runs that remain.
@@ -24,9 +24,9 @@ from leaselib._model.requests import (
 )
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
-from tests.seeded_core.checks import simulate
+from tests.seeded_core.checks import check_plan
 from tests.seeded_core.plan import SPLIT
-from tests.seeded_core.store import SimulatedStore
+from tests.seeded_core.store import RecordingStore
 from tests.support.clock_shim import SteppedClock
 from tests.support.frozen_clock import freeze_clock
 
@@ -35,23 +35,23 @@ UNSUPPORTED_FAULTS = ("failover", SPLIT)
 """These faults need a snapshot of the store. The replication tests cover them on real servers."""
 
 
-def simulate_on(sut, plan):
+def check_plan_on(sut, plan):
     """Run a plan on a `StoreUnderTest`, and return the cluster and the violations."""
     plan = replace(plan.without(UNSUPPORTED_FAULTS), shard="node" if sut.store.sharded else "")
     with contextlib.ExitStack() as cleanup:
         if isinstance(sut.clock, SteppedClock):
             cleanup.callback(freeze_clock, sut.clock.path, 0)
-        return simulate(plan, partial(MirroredStore, sut, cleanup))
+        return check_plan(plan, partial(MirroredStore, sut, cleanup))
 
 
-class MirroredStore(SimulatedStore):
-    """A simulated store that also sends each batch to a new namespace of a real store."""
+class MirroredStore(RecordingStore):
+    """A recording store that also sends each batch to a new namespace of a real store."""
 
     def __init__(self, sut, cleanup, *arguments):
         super().__init__(*arguments)
         self._real_clock = sut.clock
         self._set_real_clock()
-        self._real = sut.connect(f"simulation-{secrets.token_hex(4)}")
+        self._real = sut.connect(f"seeded-{secrets.token_hex(4)}")
         self._connection = self._real.open_connection()
         cleanup.callback(self._real.close)
         cleanup.callback(self._connection.close)

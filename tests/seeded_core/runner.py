@@ -9,7 +9,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from tests.seeded_core.branches import BRANCHES, count_branches
-from tests.seeded_core.checks import simulate
+from tests.seeded_core.checks import check_plan
 from tests.seeded_core.generator import make_plan
 from tests.seeded_core.plan import Plan
 from tests.seeded_core.timeline import relative_times
@@ -52,9 +52,9 @@ class Summary:
 
 
 def run_plan(plan):
-    """Simulate a plan. An exception becomes a violation named `crash`, so that it is shrunk like any other."""
+    """Run a plan. An exception becomes a violation named `crash`, so that it is shrunk like any other."""
     try:
-        cluster, violations = simulate(plan)
+        cluster, violations = check_plan(plan)
     except Exception:
         return Result(plan=plan, violations=[Violation("crash", traceback.format_exc(limit=-3))])
     return Result(plan=plan, violations=violations, branches=count_branches(cluster), decisions=len(cluster.entries))

@@ -10,7 +10,7 @@ from leaselib.stores._memory import MemoryData, MemoryStore, MemoryTable
 from tests.support.history import Entry
 
 
-class SimulatedStore(MemoryStore):
+class RecordingStore(MemoryStore):
     """A memory store with a fixed epoch that passes each decision to `on_decision`."""
 
     def __init__(self, clock, epoch, on_decision, shard=""):
@@ -54,7 +54,7 @@ class SimulatedStore(MemoryStore):
         return _copy_jobs(self._data.jobs)
 
     def unrecorded_copy(self):
-        copy = SimulatedStore(self._clock, self._epoch, lambda entry: None, self._shard)
+        copy = RecordingStore(self._clock, self._epoch, lambda entry: None, self._shard)
         entries = {kind: dict(entries) for kind, entries in self._data.entries.items()}
         copy._data = _indexed(self.snapshot(), entries)
         return copy

@@ -7,7 +7,7 @@ import pytest
 
 from leaselib._core.claims.previews import Contention
 from tests.seeded_core import generator, runner
-from tests.seeded_core.real_store import simulate_on
+from tests.seeded_core.real_store import check_plan_on
 from tests.seeded_core.timeline import relative_times
 from tests.support.store_registry import STORES
 
@@ -53,6 +53,6 @@ def test_guarantees_hold_in_bursts(dropped, effort):
 def test_guarantees_hold_in_bursts_on_a_real_store(backend, dropped, effort, tmp_path):
     with STORES[backend].factory(tmp_path) as real_store:
         for seed in range(2 * effort):
-            _, violations = simulate_on(real_store, burst_plan(seed))
+            _, violations = check_plan_on(real_store, burst_plan(seed))
             assert [relative_times(str(violation)) for violation in violations] == [], f"seed {seed}"
     assert dropped

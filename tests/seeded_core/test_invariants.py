@@ -1,4 +1,4 @@
-"""The invariants hold in simulated clusters, and the simulation is repeatable."""
+"""The invariants hold in seeded clusters, and a seed repeats its history."""
 
 import itertools
 import re
@@ -15,10 +15,10 @@ from leaselib._util.clock import from_ms
 from tests.mutation.table import edit_source
 from tests.seeded_core import pairs, runner, split_brain
 from tests.seeded_core.branches import BRANCHES
-from tests.seeded_core.checks import simulate
+from tests.seeded_core.checks import check_plan
 from tests.seeded_core.generator import MIN_SLOTS, make_plan
 from tests.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
-from tests.seeded_core.store import SimulatedStore
+from tests.seeded_core.store import RecordingStore
 from tests.seeded_core.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
 from tests.support.history import History, processes
@@ -98,7 +98,7 @@ def test_plans_cover_every_kind_of_fault():
 
 @pytest.mark.extended
 def test_seed_determines_the_history():
-    first, repeated, other = [simulate(make_plan(seed))[0].digest() for seed in (0, 0, 1)]
+    first, repeated, other = [check_plan(make_plan(seed))[0].digest() for seed in (0, 0, 1)]
     assert first == repeated
     assert first != other
 
@@ -107,7 +107,7 @@ def test_seed_determines_the_history():
 def test_timeline_uses_relative_times_and_original_fault_numbers():
     plan = make_plan(5)
     kept = [1, len(plan.faults) - 1]
-    cluster, _ = simulate(plan.keeping(kept))
+    cluster, _ = check_plan(plan.keeping(kept))
     lines = format_timeline(cluster, kept)
     times = [int(line.split()[0]) for line in lines]
     assert times == sorted(times)
@@ -124,7 +124,7 @@ def test_missed_branches_are_reported_only_after_enough_seeds():
 
 def test_failover_records_runs_that_reappear():
     entries = []
-    store = SimulatedStore(StoreClock(World()), "1-1", entries.append)
+    store = RecordingStore(StoreClock(World()), "1-1", entries.append)
     empty = store.snapshot()
     store.claim("job", from_ms(START_MS), "a", "runner")
     full = store.snapshot()
@@ -137,13 +137,13 @@ def test_failover_records_runs_that_reappear():
 def test_split_brain_starts_a_slot_twice_unless_claims_wait_for_replicas(monkeypatch):
     split = Fault(SPLIT, pairs.INTERVAL_MS - 500, target="i0", duration_ms=4_000, amount_ms=2_000)
     plan = pairs.base_plan().adding([split])
-    cluster, violations = simulate(plan)
+    cluster, violations = check_plan(plan)
     assert violations == []
     assert cluster.counts["unconfirmed claim"]
     assert cluster.counts["refused by the old primary"]
 
     monkeypatch.setattr(split_brain, "needs_replication", lambda request, response: False)
-    _, violations = simulate(plan)
+    _, violations = check_plan(plan)
     assert any(violation.id == "S2" and "two tokens" in violation.text for violation in violations)
 
 
@@ -155,7 +155,7 @@ def test_slot_that_comes_again_after_a_clock_step_may_be_caught_up_despite_its_o
         Fault("crash", 23_000, target="i0", duration_ms=1_000),
         Fault("store-step", 23_500, amount_ms=147_700),  # The instance restarts just after that slot.
     ]
-    cluster, violations = simulate(replace(plan, jobs=(job,), hosts=plan.hosts[:1]).adding(faults))
+    cluster, violations = check_plan(replace(plan, jobs=(job,), hosts=plan.hosts[:1]).adding(faults))
     assert violations == []
     events = [(at_ms, event) for _, at_ms, event in cluster.events() if event.slot_ms == START_MS + 15_000]
     assert [event.reason for _, event in events[:2]] == ["overlap", "catch-up"]
@@ -178,11 +178,11 @@ def test_pause_explains_a_waiting_slot_only_by_listing_it(monkeypatch):
         Fault("pause", slot_ms + 6_000, duration_ms=1, job=pairs.JOB),
     ]
     plan = replace(plan, hosts=plan.hosts[:1]).adding(faults)
-    assert simulate(plan)[1] == []
+    assert check_plan(plan)[1] == []
 
     monkeypatch.setattr(ranges, "add", lambda *_: ({}, []))
     waiting_ms = (slot_ms, slot_ms + pairs.INTERVAL_MS)  # The pause comes after the jitter of both.
-    for violation, unlisted_ms in zip(simulate(plan)[1], waiting_ms, strict=True):
+    for violation, unlisted_ms in zip(check_plan(plan)[1], waiting_ms, strict=True):
         assert f"slot {START_MS + unlisted_ms} of {pairs.JOB} did not run" in violation.text
 
 
@@ -191,11 +191,11 @@ def test_slot_may_wait_for_a_late_run_for_only_one_interval(monkeypatch):
     job = replace(plan.jobs[0], interval_ms=1_000, min_duration_ms=700, max_duration_ms=700)
     freeze = Fault("freeze", 900, target="i0", duration_ms=3_000)
     plan = replace(plan, jobs=(job,), hosts=plan.hosts[:1], settled_ms=4_000, end_ms=12_000).adding([freeze])
-    assert simulate(plan)[1] == []
+    assert check_plan(plan)[1] == []
 
     monkeypatch.setattr(ShardState, "end_wait", lambda *_: None)
     edit_source(monkeypatch, "_core.planner:held_until_ms", "return min(", "return 500 + min(")
-    assert any("too late" in violation.text for violation in simulate(plan)[1])
+    assert any("too late" in violation.text for violation in check_plan(plan)[1])
 
 
 @pytest.mark.parametrize("invariant", ["L1", "L8"])
@@ -207,10 +207,10 @@ def test_slot_may_not_wait_for_a_late_run_that_has_ended(invariant, monkeypatch)
         Fault("crash", 3_900, target="i1", duration_ms=4_400),
     ]
     plan = replace(plan, jobs=(job,), settled_ms=8_000, end_ms=20_000).adding(faults)
-    assert simulate(plan)[1] == []
+    assert check_plan(plan)[1] == []
 
     monkeypatch.setattr(ShardState, "end_wait", lambda *_: None)
-    assert invariant in [violation.id for violation in simulate(plan)[1]]
+    assert invariant in [violation.id for violation in check_plan(plan)[1]]
 
 
 def test_exception_is_reported_with_a_replay_command(monkeypatch):

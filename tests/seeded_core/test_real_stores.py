@@ -1,9 +1,9 @@
-"""The simulation's invariants and guarantees hold on every real store."""
+"""The seeded core's invariants and guarantees hold on every real store."""
 
 import pytest
 
 from tests.seeded_core.generator import LONG_RUN_SEEDS, make_plan
-from tests.seeded_core.real_store import simulate_on
+from tests.seeded_core.real_store import check_plan_on
 from tests.seeded_core.timeline import relative_times
 from tests.support.store_registry import STORES
 
@@ -20,7 +20,7 @@ def real_store(backend, tmp_path):
 
 def assert_no_violations(real_store, seeds):
     for seed in seeds:
-        _, violations = simulate_on(real_store, make_plan(seed))
+        _, violations = check_plan_on(real_store, make_plan(seed))
         assert [relative_times(str(violation)) for violation in violations] == [], f"seed {seed}"
 
 

@@ -1,45 +1,45 @@
 """Deliberate bugs in the core."""
 
 from leaselib._core import AttemptState
-from tests.mutation.detectors import FailingTest, Simulated, Stress, Workday
+from tests.mutation.detectors import FailingTest, SeededCore, Stress, Workday
 from tests.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
 from tests.mutation.table import bug, edit, edit_source, wrapper
 from tests.seeded_core.generator import LONG_RUN_SEEDS
 
 
-@wrapper("_core.state.attempt:ActiveAttempt.renew", Simulated("S17"))
+@wrapper("_core.state.attempt:ActiveAttempt.renew", SeededCore("S17"))
 def local_deadline_never_passes(original, attempt, sent_ms):
     attempt.lease.deadline_ms = sent_ms + 10**9
     original(attempt, sent_ms)
 
 
-@wrapper("_core.attempts.leases:PendingHeartbeat.on_response", Simulated("S17"))
+@wrapper("_core.attempts.leases:PendingHeartbeat.on_response", SeededCore("S17"))
 def deadline_counts_from_the_response(original, heartbeat, response, sent_ms, now_ms):
     original(heartbeat, response, now_ms, now_ms)
 
 
-@wrapper("_core.attempts.leases:PendingHeartbeat.on_response", Simulated("L17", has_fault("cancel")))
+@wrapper("_core.attempts.leases:PendingHeartbeat.on_response", SeededCore("L17", has_fault("cancel")))
 def cancellation_does_not_abort(original, heartbeat, response, *args):
     original(heartbeat, response._replace(cancel_request=None), *args)
 
 
-@wrapper("_core.attempts.leases:LeaseKeeper._enforce_deadline", Simulated("L6", has_long_runs))
+@wrapper("_core.attempts.leases:LeaseKeeper._enforce_deadline", SeededCore("L6", has_long_runs))
 def deadline_does_not_abort(original, leases, attempt, now_ms):
     attempt.lease.deadline_check_ms = None
 
 
-@wrapper("_core.attempts.leases:LeaseKeeper.report_lost", Simulated("S19", has_long_runs))
+@wrapper("_core.attempts.leases:LeaseKeeper.report_lost", SeededCore("S19", has_long_runs))
 def lost_is_not_emitted(original, leases, attempt, *args):
     attempt.lease.lost = True
 
 
-@wrapper("_core.attempts.leases:LeaseKeeper.abort", Simulated("S18", has_fault("freeze")))
+@wrapper("_core.attempts.leases:LeaseKeeper.abort", SeededCore("S18", has_fault("freeze")))
 def refused_heartbeat_does_not_abort(original, leases, attempt, reason):
     if reason != "refused":
         original(leases, attempt, reason)
 
 
-@wrapper("_core.attempts.leases:LeaseKeeper._mark_hung", Simulated("L14", has_hung_handlers))
+@wrapper("_core.attempts.leases:LeaseKeeper._mark_hung", SeededCore("L14", has_hung_handlers))
 def hung_handler_keeps_its_run(original, leases, attempt):
     attempt.abort.grace_end_ms = None
 
@@ -49,18 +49,18 @@ edit(
     "_core.attempts.leases:PendingHeartbeat.build",
     "attempt.state is AttemptState.CLOSED or ",
     "",
-    Simulated("L14", has_fault("cut-heartbeats")),
+    SeededCore("L14", has_fault("cut-heartbeats")),
 )
 
 
-@wrapper("_core.attempts.lifecycle:AttemptLifecycle.begin", Simulated("S15", has_fault("freeze-after-win")))
+@wrapper("_core.attempts.lifecycle:AttemptLifecycle.begin", SeededCore("S15", has_fault("freeze-after-win")))
 def handler_starts_after_the_deadline(original, lifecycle, attempt, now_ms):
     return original(lifecycle, attempt, min(now_ms, attempt.lease.deadline_ms - 1))
 
 
 @wrapper(
     "_core.attempts.lifecycle:choose_completion",
-    Simulated("S10", seeds=LONG_RUN_SEEDS[:5]),
+    SeededCore("S10", seeds=LONG_RUN_SEEDS[:5]),
     Stress("S10", "heartbeat-failures"),
 )
 def unreachable_attempt_is_handed_over(original, attempt, *, ran):
@@ -68,7 +68,7 @@ def unreachable_attempt_is_handed_over(original, attempt, *, ran):
     return (type(completion).HAND_OVER if completion.name == "EXPIRE" else completion), error
 
 
-@wrapper("_core.claims.sender:ClaimSender._on_won", Simulated("S16"))
+@wrapper("_core.claims.sender:ClaimSender._on_won", SeededCore("S16"))
 def handler_starts_twice(original, sender, claim, record, *args):
     original(sender, claim, record, *args)
     attempt = sender._shard.attempts.get(record.token)
@@ -76,7 +76,7 @@ def handler_starts_twice(original, sender, claim, record, *args):
         sender._shard.effects.start_attempt(attempt)
 
 
-@wrapper("_core.claims.sender:ClaimSender.on_error", Simulated("L12", has_fault("drop-responses")))
+@wrapper("_core.claims.sender:ClaimSender.on_error", SeededCore("L12", has_fault("drop-responses")))
 def failed_claim_keeps_its_worker(original, sender, claim, *args):
     claim.reservation = None
     original(sender, claim, *args)
@@ -87,11 +87,11 @@ edit(
     "_core.claims.slots:queue_slot",
     "job.next_claim, due_ms)",
     "job.next_claim, due_ms + 700)",
-    Simulated("L1"),
+    SeededCore("L1"),
 )
 
 
-@wrapper("_core.planner:_Planner._late_start", Simulated("L8"), Simulated("L8", seeds=[1_892]))
+@wrapper("_core.planner:_Planner._late_start", SeededCore("L8"), SeededCore("L8", seeds=[1_892]))
 def missed_slot_is_not_caught_up(original, planner, slot_ms, attended_since_ms):
     return None if slot_ms < attended_since_ms else original(planner, slot_ms, attended_since_ms)
 
@@ -101,73 +101,73 @@ edit(
     "_core.planner:held_until_ms",
     "return min(",
     "return SHORT_RUN_MS + min(",
-    Simulated("L8", seeds=[720]),
+    SeededCore("L8", seeds=[720]),
 )
 edit(
     "slots_of_a_lapse_are_planned_as_overlaps",
     "_core.planner:_Planner._skip",
     "if self._overlapped_times:",
     "if False:",
-    Simulated("L8", seeds=[720]),
+    SeededCore("L8", seeds=[720]),
 )
 
 
-@bug(Simulated("L15", has_restarts))
+@bug(SeededCore("L15", has_restarts))
 def catch_up_runs_just_before_the_next_slot(patch):
     patch.setattr("leaselib._core.planner.CATCH_UP_CUTOFF_MS", 0)
 
 
-@bug(Simulated("L1"))
+@bug(SeededCore("L1"))
 def every_slot_is_skipped(patch):
     edit_source(patch, "_core.planner:_Planner._can_start", "not self._was_overlapped(slot_ms)", "False")
     edit_source(patch, "_core.claims.slots:SlotClaim.expire", "if store_ms <= min(", "if False and min(")
 
 
-@wrapper("_core.claims.manual:RequestedClaim.build_request", Simulated("S35", has_fault("request-run")))
+@wrapper("_core.claims.manual:RequestedClaim.build_request", SeededCore("S35", has_fault("request-run")))
 def each_instance_runs_a_request(original, *args):
     return original(*args)._replace(request_id=None)
 
 
-@wrapper("_core.state.capacity:WorkerCapacity.__init__", Simulated("S23"))
+@wrapper("_core.state.capacity:WorkerCapacity.__init__", SeededCore("S23"))
 def worker_limit_is_exceeded(original, capacity, size):
     original(capacity, size + 1)
 
 
-@wrapper("_core.claims.expired_scan:ExpiredLeaseScan.on_response", Simulated("L2", has_long_runs))
+@wrapper("_core.claims.expired_scan:ExpiredLeaseScan.on_response", SeededCore("L2", has_long_runs))
 def expired_runs_are_ignored(original, scan, response, *args):
     original(scan, response._replace(expired=()), *args)
 
 
-@wrapper("_core.claims.expired_scan:ExpiredLeaseScan.schedule_next", Simulated("L10", has_fault("outage")))
+@wrapper("_core.claims.expired_scan:ExpiredLeaseScan.schedule_next", SeededCore("L10", has_fault("outage")))
 def scans_flood_the_store_after_an_outage(original, scan, now_ms):
     original(scan, now_ms)
     if scan._shard.health.recovered_within(2_000, now_ms):
         scan._due_ms = now_ms + 10
 
 
-@wrapper("_core.claims.takeover:_drop", Simulated("L9", has_long_runs), Simulated("L9", seeds=[1_688]))
+@wrapper("_core.claims.takeover:_drop", SeededCore("L9", has_long_runs), SeededCore("L9", seeds=[1_688]))
 def takeovers_are_never_dropped(original, *args):
     pass
 
 
-@wrapper("_core.clock_sync:ClockSync.tick", Simulated("L11", seeds=[734]))
+@wrapper("_core.clock_sync:ClockSync.tick", SeededCore("L11", seeds=[734]))
 def clock_steps_are_not_noticed(original, clock_sync, now_ms, wall_ms):
     original(clock_sync, now_ms, now_ms)
 
 
-@wrapper("_core.coordinator:Coordinator.stop", Simulated("S25"))
+@wrapper("_core.coordinator:Coordinator.stop", SeededCore("S25"))
 def claims_continue_after_stop(original, coordinator, now_ms):
     for attempt in coordinator.attempts.values():
         coordinator.abort_attempt(attempt, "stopping")
 
 
-@wrapper("_core.io.store_health:StoreHealth.record_failure", Simulated("S29", has_fault("outage")))
+@wrapper("_core.io.store_health:StoreHealth.record_failure", SeededCore("S29", has_fault("outage")))
 def every_failure_is_reported(original, health, *args, **kwargs):
     health.outage_reported = False
     original(health, *args, **kwargs)
 
 
-@wrapper("_core.clock_sync:Probe.build", Simulated("S29", has_fault("refuse-writes")))
+@wrapper("_core.clock_sync:Probe.build", SeededCore("S29", has_fault("refuse-writes")))
 def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
 

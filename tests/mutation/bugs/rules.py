@@ -12,7 +12,7 @@ import pytest
 from leaselib._model import rules
 from leaselib._model.records import RunRecord
 from leaselib._model.rules import claims, jobs, limits, runs
-from tests.mutation.detectors import Simulated, Walks
+from tests.mutation.detectors import SeededCore, Walks
 from tests.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
 from tests.mutation.table import bug, edit, wrapper
 
@@ -362,12 +362,12 @@ def job_expires_before_its_late_claims(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "has_expired", has_expired)
 
 
-@wrapper("_model.rules.claims:find_live_run", Simulated("S1"))
+@wrapper("_model.rules.claims:find_live_run", SeededCore("S1"))
 def overlap_is_not_checked(original, *args):
     return None
 
 
-@wrapper("_model.rules:decide_claim", Simulated("L1"))
+@wrapper("_model.rules:decide_claim", SeededCore("L1"))
 def live_run_is_reported_as_finished(original, *args):
     decision = original(*args)
     if decision.response.outcome != "running":
@@ -375,49 +375,49 @@ def live_run_is_reported_as_finished(original, *args):
     return decision._replace(response=replace(decision.response, outcome="finished"))
 
 
-@wrapper("_model.rules.claims:repeats_local_time", Simulated("S30", has_local_times))
+@wrapper("_model.rules.claims:repeats_local_time", SeededCore("S30", has_local_times))
 def local_time_is_not_checked(original, *args):
     return False
 
 
-@wrapper("_model.rules.claims:repeats_local_time", Simulated("L1", seeds=[1_447]))
+@wrapper("_model.rules.claims:repeats_local_time", SeededCore("L1", seeds=[1_447]))
 def new_local_time_counts_as_repeated(original, job, *args):
     return "local" in job.metadata
 
 
-@wrapper("_model.rules.claims:record_skip", Simulated("S31", has_restarts))
+@wrapper("_model.rules.claims:record_skip", SeededCore("S31", has_restarts))
 def refused_slots_are_forgotten(original, job, *args, **kwargs):
     return job
 
 
-@wrapper("_model.rules.claims:may_have_run", Simulated("L16", has_fault("store-step")))
+@wrapper("_model.rules.claims:may_have_run", SeededCore("L16", has_fault("store-step")))
 def future_trim_watermark_blocks_the_job(original, job, slot_ms, now_ms):
     return job.floor_ms is not None and slot_ms <= job.floor_ms
 
 
-@wrapper("_model.rules.runs:end_run", Simulated("S27"))
+@wrapper("_model.rules.runs:end_run", SeededCore("S27"))
 def end_time_is_not_stored(original, *args, **kwargs):
     return original(*args, **kwargs)._replace(ended_ms=None)
 
 
-@wrapper("_model.rules.claims:blocked_by_operator", Simulated("S32", has_fault("pause")))
+@wrapper("_model.rules.claims:blocked_by_operator", SeededCore("S32", has_fault("pause")))
 def pause_is_ignored(original, *args):
     outcome = original(*args)
     return None if outcome == "paused" else outcome
 
 
-@wrapper("_model.rules.claims:blocked_by_operator", Simulated("S33", has_fault("reschedule")))
+@wrapper("_model.rules.claims:blocked_by_operator", SeededCore("S33", has_fault("reschedule")))
 def schedule_override_is_ignored(original, *args):
     outcome = original(*args)
     return None if outcome == "rescheduled" else outcome
 
 
-@wrapper("_model.rules.claims:blocked_by_operator", Simulated("L1", has_fault("pause")))
+@wrapper("_model.rules.claims:blocked_by_operator", SeededCore("L1", has_fault("pause")))
 def pause_never_ends(original, job, *args):
     return "paused" if "paused" in job.metadata else original(job, *args)
 
 
-@wrapper("_model.rules.claims:decide_existing_run", Simulated("S34", has_cancelled_long_runs))
+@wrapper("_model.rules.claims:decide_existing_run", SeededCore("S34", has_cancelled_long_runs))
 def cancelled_run_is_taken_over(original, snapshot, run, *args):
     return original(snapshot, run._replace(error=None), *args)
 

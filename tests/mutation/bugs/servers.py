@@ -1,6 +1,6 @@
 """Deliberate bugs in the Lua and SQL code, which mutmut cannot mutate."""
 
-from tests.mutation.detectors import FailingTest, SimulatedOnStore, Stress
+from tests.mutation.detectors import FailingTest, SeededCoreOnStore, Stress
 from tests.mutation.table import bug, edit, edit_source
 
 edit(
@@ -98,7 +98,7 @@ edit(
 )
 
 
-@bug(Stress("L2", "restarts", "redis"), SimulatedOnStore("L2", "redis"))
+@bug(Stress("L2", "restarts", "redis"), SeededCoreOnStore("L2", "redis"))
 def lua_lease_index_is_incomplete(patch):
     """Index a run only when it is released."""
     edit_source(patch, "lua", "if run.status == 'running' then index_run(runs_key, field, run) end", "")

@@ -1,4 +1,4 @@
-"""Invariant checkers shared by the model tests, the simulation, the stress tests and tests with real processes.
+"""Invariant checkers shared by the model tests, the seeded core, the stress tests and tests with real processes.
 
 - `invariants` lists the invariants, and `base` defines a history.
 - `decisions` and `job_record` check what a store decided. `audit` records the decisions of real stores.

@@ -1,6 +1,6 @@
 """Check the guarantees that users rely on, using only what can be observed from outside a scheduler.
 
-The cluster simulation and the stress tests share these checks. Callers decide when the cluster was healthy enough for a
+The seeded core and the stress tests share these checks. Callers decide when the cluster was healthy enough for a
 time bound to apply.
 """
 
