@@ -117,6 +117,43 @@ def test_successive_reads_cover_every_watched_job(store, other, monkeypatch):
     assert [find(other, "running") for _ in range(3)] == [[], [], ["job-4"]]
 
 
+def test_corrected_page_keeps_to_the_requested_handler_and_times(store, other):
+    with before("store_entries", die), pytest.raises(ClientDied):
+        put_due_job(store, "job")
+    reader = other.read_only()
+    ((due_ms, _),) = reader.send_request(requests.FindJobs("due", "send")).jobs
+    assert reader.send_request(requests.FindJobs("due", "another handler")).jobs == ()
+    assert find(reader, "due", min_ms=due_ms, max_ms=due_ms) == ["job"]
+    assert find(reader, "due", min_ms=due_ms + 1) == find(reader, "due", max_ms=due_ms - 1) == []
+
+
+def test_later_page_of_a_batch_lacks_the_entry_that_an_earlier_one_found_wrong(store, other, monkeypatch):
+    monkeypatch.setattr(_index_upkeep, "MARK_DELAY_NS", 10**12)
+    first, _ = [put_due_job(store, job) for job in "ab"]
+    store.send_request(first)
+    pages = other.send_batch([requests.FindJobs("due", "send")] * 2, 8)
+    assert [[member.job for member in page.jobs] for page in pages] == [["b"], ["b"]]
+
+
+def test_page_that_stays_outdated_is_returned_and_the_next_search_continues(store, other, monkeypatch):
+    monkeypatch.setattr(_index_upkeep, "MARK_DELAY_NS", 10**12)
+    monkeypatch.setattr(_index_reader, "MAX_PAGE_READS", 1)
+    *claims, _ = [put_due_job(store, job) for job in "abc"]
+    for request in claims:
+        store.send_request(request)
+    assert [find(other, "due", limit=1) for _ in range(2)] == [["b"], ["c"]]
+
+
+def test_malformed_job_keeps_its_page_entries(cluster, store):
+    put_due_job(store, "broken")
+    for node in cluster.nodes:
+        for key in node.client().keys("*broken*"):
+            node.client().set(key, "not a hash")
+    with pytest.raises(StoreError):
+        store.runs("broken")
+    assert find(store, "all") == find(store, "due") == ["broken"]
+
+
 def test_marks_are_removed_once_they_are_checked(cluster, store, monkeypatch):
     monkeypatch.setattr(_index_upkeep, "ANNOUNCEMENT_MARGIN_MS", -60_000)
     store.send_request(put_due_job(store, "claimed"))
