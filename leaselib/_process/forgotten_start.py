@@ -2,7 +2,8 @@
 
 Many programs leave a scheduler unstarted on purpose: they manage jobs, test them, or start only in one of their roles.
 What they did in this process does not reveal that, but their source does. So the warning is given only if the script's
-source does nothing else with the scheduler. Shells, `python -c` and imported modules have no such source.
+source creates the scheduler and does nothing else with it. Shells, `python -c` and imported modules have no such
+source.
 """
 
 from __future__ import annotations
@@ -63,7 +64,9 @@ def _warn() -> None:
         scheduler_names = _names_of(scheduler, variables)
         store_names = _names_of(scheduler.store, variables)
         script = _parse_script(variables.get("__loader__"))
-        if script is None or not _only_registers_jobs(script, scheduler_names, store_names):
+        if script is None or not _creates(script, type(scheduler), variables):
+            continue  # The module that has created the scheduler may also start it.
+        if not _only_registers_jobs(script, scheduler_names, store_names):
             continue
         if not role.disabled_reason():  # Otherwise a start would have run no jobs either.
             _log.warning(
@@ -85,6 +88,19 @@ def _parse_script(loader: object) -> ast.Module | None:
         return ast.parse(loader.get_data(loader.path))
     except (OSError, SyntaxError, ValueError):  # A deploy has removed or replaced the file.
         return None
+
+
+def _creates(script: ast.Module, scheduler_class: type, variables: dict[str, object]) -> bool:
+    """Return whether a script calls the class, as in `Scheduler(url)` or `leaselib.Scheduler(url)`."""
+    class_names = _names_of(scheduler_class, variables)
+    for node in ast.walk(script):
+        if not isinstance(node, ast.Call):
+            continue
+        if isinstance(node.func, ast.Name) and node.func.id in class_names:
+            return True
+        if isinstance(node.func, ast.Attribute) and node.func.attr == scheduler_class.__name__:
+            return True
+    return False
 
 
 def _only_registers_jobs(script: ast.Module, scheduler_names: set[str], store_names: set[str]) -> bool:

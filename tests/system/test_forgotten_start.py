@@ -24,6 +24,8 @@ FORGETFUL = {
     "decorator": JOB,
     "add": SCHEDULER + "scheduler.add(lambda: None, Every(60), name='job')",
     "handler": SCHEDULER + "scheduler.handler('name')(lambda: None)",
+    "qualified class": JOB.replace("scheduler = Scheduler", "import leaselib; scheduler = leaselib.Scheduler"),
+    "renamed class": JOB.replace("Scheduler,", "Scheduler as Jobs,").replace("Scheduler(", "Jobs("),
     "with a listener": JOB + "scheduler.on_problem(print)",
     "interrupted while it sleeps": JOB + "raise KeyboardInterrupt",
 }
@@ -37,6 +39,8 @@ DELIBERATE = {
     "simulation": JOB + "from leaselib.testing import Simulation; Simulation(scheduler)",
     "imports the jobs": "from jobs import job, scheduler; job()",
     "started elsewhere": "from started import scheduler; scheduler.every(60, name='other')(lambda: None)",
+    "imports the scheduler": "from jobs import scheduler; scheduler.every(60, name='other')(lambda: None)",
+    "gets it from a function": "import jobs; mine = getattr(jobs, 'scheduler'); mine.handler('name')(lambda: None)",
     "another copy is started": JOB + "import started",
     "no jobs": SCHEDULER,
     "disabled": JOB + "os.environ['LEASELIB_DISABLED'] = '1'",
