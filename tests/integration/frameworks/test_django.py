@@ -154,6 +154,41 @@ def test_handler_waits_for_applications_listed_after_leaselib(project):
         project.wait_for_success("job")
 
 
+BROKEN_APP_CONFIG = """
+from django.apps import AppConfig
+
+class ShopConfig(AppConfig):
+    name = "shop"
+
+    def ready(self):
+        import misspelled
+"""
+WAITS_FOR_APPS = """
+import pathlib, threading
+from django.apps import apps
+from leaselib.integrations.django import scheduler
+from tests.support.waiting import until
+
+def report():
+    until(lambda: apps.ready and scheduler.running)  # Django pretends to be ready, to keep its reloader running.
+    pathlib.Path("child.txt").write_text(str(called.wait(2)))
+
+called = threading.Event()
+scheduler.every(seconds=0.2, name="job")(lambda: called.set())
+threading.Thread(target=report, daemon=True).start()
+"""
+
+
+@pytest.mark.long
+def test_runserver_calls_no_handler_after_a_later_application_has_failed(project):
+    project.write("shop/apps.py", BROKEN_APP_CONFIG)
+    project.write("shop/jobs.py", WAITS_FOR_APPS)
+    project.append(SETTINGS_FILE, "INSTALLED_APPS.reverse()")
+    with project.running("manage.py", "runserver", str(free_port())):
+        until(lambda: (project.folder / "child.txt").exists(), "the child's report", 40)
+        assert until((project.folder / "child.txt").read_text) == "False"
+
+
 DASHBOARD_URLS = """
 from django.contrib import admin
 from django.contrib.admin.views.decorators import staff_member_required
