@@ -223,6 +223,13 @@ def count_query(execute, *arguments):
 def add_execute_wrapper(connection):
     connection.execute_wrappers.append(count_query)
 
+def add_new_closure(connection):
+    connection.execute_wrappers.insert(0, lambda *arguments: count_query(*arguments))
+
+def add_two_of_a_kind(connection):
+    for wrapper in (count_query, lambda execute, *arguments: execute(*arguments)):
+        connection.execute_wrappers.append(lambda *arguments, wrapper=wrapper: wrapper(*arguments))
+
 def replace_cursor(connection):  # As django-debug-toolbar does.
     def cursor():
         connection.log.append(1)
@@ -236,6 +243,8 @@ wrapped = []
 def on_connect(connection, **_):
     if when == "once" and not wrapped:
         wrapped.append(install(connection))
+    if when == "always":
+        install(connection)
     if when == "unless flagged" and not hasattr(connection, "is_wrapped"):
         connection.is_wrapped = True
         install(connection)
@@ -256,6 +265,40 @@ for number in range(3):
 with scheduler:
     found = [states.get(timeout=30) for _ in range(3)]
 print(json.dumps(found))
+"""
+OWN_CACHE_CLIENT = """
+import threading
+import django, django.db
+from django.conf import settings
+from django.core.cache.backends.redis import RedisCache
+from leaselib import Scheduler
+
+class Client:
+    CLIENT_BODY
+
+    def __init__(self, *arguments, **options):
+        pass
+
+    def get(self, key, default):
+        return default
+
+class Cache(RedisCache):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._class = Client
+
+    def close(self):
+        closed.set()
+
+settings.configure(CACHES={"default": {"BACKEND": "__main__.Cache"}})
+django.setup()
+from django.core.cache import cache
+
+scheduler, closed = Scheduler("memory://", catch_up=0), threading.Event()
+scheduler.every(days=300, name="job", run_on_start=True)(lambda: cache.get("key"))
+with scheduler:
+    assert closed.wait(30)
+print("closed")
 """
 BACKENDS_THAT_RESIST_A_RESET = {
     "undeclared state": """
@@ -299,10 +342,27 @@ def run_with_backend(folder, program, backend, *arguments):
     return project.run("program.py", *arguments)
 
 
-@pytest.mark.parametrize("when", ["once", "unless flagged"])
-@pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "replace_cursor"])
+@pytest.mark.parametrize("when", ["once", "unless flagged", "always"])
+@pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "add_new_closure", "add_two_of_a_kind", "replace_cursor"])
 def test_third_party_backend_keeps_each_wrapper_once_and_forgets_its_tenant(tmp_path, wrapper, when):
     assert json.loads(run_with_backend(tmp_path, WRAPPED_CONNECTION, BACKEND, wrapper, when)) == [["public", 1]] * 3
+
+
+def test_temporary_wrapper_does_not_displace_a_permanent_one_of_its_kind(tmp_path):
+    program = WRAPPED_CONNECTION.replace(
+        "    connection.ensure_connection()\n",
+        "    if len(runs) == 1:\n"
+        "        with connection.execute_wrapper(count_query): connection.ensure_connection()\n"
+        "    runs.append(connection.ensure_connection())\n",
+    ).replace("wrapped = []", "wrapped, runs = [], []")
+    assert json.loads(run_with_backend(tmp_path, program, BACKEND, "add_execute_wrapper", "once"))[-1] == ["public", 1]
+
+
+@pytest.mark.parametrize("client", ["pass", "_pools = []"])
+def test_redis_cache_with_its_own_client_causes_no_warning(tmp_path, client):
+    project = Project(tmp_path)
+    project.write("program.py", OWN_CACHE_CLIENT.replace("CLIENT_BODY", client))
+    assert project.run("program.py") == "closed\n"
 
 
 @pytest.mark.parametrize("case", BACKENDS_THAT_RESIST_A_RESET)
