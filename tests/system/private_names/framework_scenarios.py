@@ -3,6 +3,7 @@
 from tests.support.redis_servers import RedisServer
 from tests.system.host_safety.lifecycle_programs import LIFECYCLE_PROGRAMS, PROBE, WEB
 from tests.system.private_names.harness import PATIENCE_S, Scenario, run_to_the_end, stop_during_run
+from tests.system.private_names.server_scenarios import serve_after_first_request
 
 GUNICORN = "{python} -m gunicorn --bind 127.0.0.1:{PORT} web:app"
 SETTINGS = LIFECYCLE_PROGRAMS["settings.py"]
@@ -404,4 +405,15 @@ probe.record("held")
 )
 POSTGRES_STORE = script(
     "postgres store", "import leaselib\nleaselib.open_store('postgresql:///shop?host=/never/reached')"
+)
+
+SERVER_SCRIPT = """
+import os
+from wsgiref.simple_server import make_server
+from django.core.wsgi import get_wsgi_application
+
+make_server("127.0.0.1", int(os.environ["PORT"]), get_wsgi_application()).serve_forever()
+"""
+UNKNOWN_SERVER = Scenario(
+    "unknown server", serve_after_first_request, "{python} serve.py", "django", (("serve.py", SERVER_SCRIPT),)
 )

@@ -42,6 +42,14 @@ def serve_in_one_instance(site, command):
         return site.instances() == site.pids("response")
 
 
+def serve_after_first_request(site, command):
+    """The guarantee: a start in a request runs jobs in the process that serves."""
+    with site.hosted_by(command) as process:
+        site.wait_for(process, lambda: responds(site.port), "a request was answered")
+        site.wait_until_working(process)
+        return site.instances() == site.pids("response")
+
+
 def recycle_during_run(site, command):
     """The guarantee: a worker that has reached its request limit keeps its job until that ends."""
     (site.folder / "endless").touch()
@@ -157,6 +165,25 @@ def app(environ, start_response):
 
 scheduler.start()
 """
+STARTS_IN_GREENLET = """
+from gevent import monkey; monkey.patch_all()
+import os, probe, web
+from gunicorn.app.base import BaseApplication
+
+def app(environ, start_response):
+    probe.start()
+    return web.app(environ, start_response)
+
+class Server(BaseApplication):
+    def load_config(self):
+        self.cfg.set("bind", "127.0.0.1:" + os.environ["PORT"])
+        self.cfg.set("worker_class", "gevent")
+
+    def load(self):
+        return app
+
+Server().run()
+"""
 IMPATIENT = ("probe.py", PROBE.replace('["STORE"])', '["STORE"], stop_timeout=0.1)'))
 UWSGI_FILES = tuple(FILES.items())
 
@@ -164,6 +191,10 @@ GUNICORN_STOP = Scenario("stop", stop_with_idle_parent, f"{GUNICORN} web:app")
 GUNICORN_PRELOAD = Scenario("preload", stop_with_idle_parent, f"{GUNICORN} --preload web:app")
 GUNICORN_HOOK = Scenario("hook", stop_with_idle_parent, f"{GUNICORN} -c after_fork.py web:app", "elsewhere", (HOOK,))
 GUNICORN_GEVENT = Scenario("gevent", stop_with_idle_parent, f"{GUNICORN} --preload -k gevent patched:app")
+GUNICORN_LATE_GEVENT = Scenario("late gevent", stop_with_idle_parent, f"{GUNICORN} --preload -k gevent web:app")
+GUNICORN_SCRIPT = Scenario(
+    "gevent script", serve_after_first_request, "{python} serve.py", "elsewhere", (("serve.py", STARTS_IN_GREENLET),)
+)
 GUNICORN_ASYNC = Scenario("preloaded uvicorn worker", stop_with_idle_parent, f"{GUNICORN} --preload {UVICORN_WORKER}")
 GUNICORN_RECYCLING = Scenario(
     "recycling", recycle_during_run, f"{GUNICORN} --max-requests 3 web:app", files=(IMPATIENT,)
@@ -199,6 +230,25 @@ FASTAPI_APP = ("api.py", "import fastapi, probe\napp = fastapi.FastAPI()\napp.ge
 
 FLASK_RUN = Scenario(
     "flask run", serve_in_one_instance, "flask --app shop_app run --debug --port {PORT}", files=(FLASK_APP,)
+)
+COPIED_COMMAND = """
+import copy, time, flask.cli
+
+def create_app():
+    import shop_app
+    time.sleep(1.5)  # Loading outlasts the delayed start.
+    return shop_app.app
+
+serve = copy.copy(flask.cli.run_command)
+commands = flask.cli.FlaskGroup(create_app=create_app)
+commands.add_command(serve, "serve")
+commands()
+"""
+FLASK_RUN_COPY = Scenario(
+    "copy of flask run",
+    serve_in_one_instance,
+    "{python} commands.py serve --debug --port {PORT}",
+    files=(FLASK_APP, ("commands.py", COPIED_COMMAND)),
 )
 RUNSERVER = Scenario("runserver", serve_in_one_instance, "{python} manage.py runserver 127.0.0.1:{PORT}", "django")
 FASTAPI_DEV = Scenario("fastapi dev", serve_in_one_instance, "fastapi dev api.py --port {PORT}", files=(FASTAPI_APP,))

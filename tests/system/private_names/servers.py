@@ -30,12 +30,34 @@ DIRTY_RUN = Rename(
 ARBITER_MODULE = Rename(
     "gunicorn", r"gunicorn\.arbiter\b", "gunicorn.master", moves=(("gunicorn/arbiter.py", "gunicorn/master.py"),)
 )
+DIRTY_MODULE = Rename(
+    "gunicorn",
+    r"(?<=from \.)arbiter\b|(?<=dirty\.)arbiter\b",
+    "master",
+    moves=(("gunicorn/dirty/arbiter.py", "gunicorn/dirty/master.py"),),
+)
 
 GEVENT_IMPORT = Rename(
     "gunicorn", r"(?m)^( +)import gevent$|(?<!from )(?<![\w.])gevent(?=\.\w)", r'\1__import__("gevent")'
 )
+GEVENT_MODULE = Rename(
+    "gunicorn",
+    r"workers\.ggevent\b",
+    "workers.green",
+    moves=(("gunicorn/workers/ggevent.py", "gunicorn/workers/green.py"),),
+)
+WORKERS_PACKAGE = Rename(
+    "gunicorn",
+    r"(gunicorn\.|from gunicorn import )workers\b",
+    r"\1kinds",
+    moves=(("gunicorn/workers", "gunicorn/kinds"),),
+)
 
 GUNICORN = [
+    Entry("gunicorn", "workers.ggevent", GEVENT_MODULE, use.GUNICORN_LATE_GEVENT, retired=True),
+    Entry("gunicorn", "gunicorn.workers", WORKERS_PACKAGE, use.GUNICORN_STOP),
+    Entry("gunicorn", "gunicorn.workers", WORKERS_PACKAGE, use.GUNICORN_LATE_GEVENT),
+    Entry("gunicorn", "gunicorn.dirty.arbiter", DIRTY_MODULE, use.GUNICORN_DIRTY),
     Entry("gunicorn", "Worker.booted", word("gunicorn", "booted"), use.GUNICORN_ASYNC, retired=True),
     Entry("gunicorn", "[booting]", Rename("gunicorn", r'"\[booting\]"', "None"), use.GUNICORN_ASYNC, retired=True),
     Entry("gunicorn", "Arbiter.run", ARBITER_RUN, use.GUNICORN_PRELOAD, retired=True),
@@ -69,6 +91,7 @@ GUNICORN = [
     Entry("gunicorn", "Arbiter.pid", ARBITER_PID, use.GUNICORN_STOP, quick=True),
     Entry("gunicorn", "Arbiter.pid", ARBITER_PID, use.GUNICORN_PRELOAD),
     Entry("gunicorn", "Arbiter.pid", ARBITER_PID, use.GUNICORN_HOOK),
+    Entry("gunicorn", "Arbiter.pid", ARBITER_PID, use.GUNICORN_SCRIPT),
     Entry("gunicorn", "gunicorn.arbiter", ARBITER_MODULE, use.GUNICORN_PRELOAD),
     Entry("gunicorn", "gunicorn.arbiter", ARBITER_MODULE, use.GUNICORN_HOOK),
     Entry(
@@ -129,7 +152,10 @@ AUTORELOAD_MODULE = Rename(
     ),
 )
 
+UVICORN_MAIN = Rename("uvicorn", r"(?<=from uvicorn\.)main\b", "cli", moves=(("uvicorn/main.py", "uvicorn/cli.py"),))
+
 RELOADERS = [
+    Entry("uvicorn", "uvicorn.main", UVICORN_MAIN, use.UVICORN_SCRIPT),
     Entry("uvicorn", "Config.should_reload", word("uvicorn", "should_reload"), use.UVICORN_SCRIPT),
     Entry(
         "uvicorn",
@@ -177,6 +203,7 @@ RELOADERS = [
         warning=FLASK_PARENT,
     ),
     Entry("Flask", "get_debug_flag", word("flask", "get_debug_flag"), use.FLASK_RUN, warning=FLASK_PARENT),
+    Entry("Flask", "get_debug_flag", word("flask", "get_debug_flag"), use.FLASK_RUN_COPY, warning=FLASK_PARENT),
 ]
 
 UWSGI = [
@@ -213,8 +240,15 @@ FORK_SERVER_MODULE = Rename(
     "_server",
     moves=(("multiprocessing/forkserver.py", "multiprocessing/_server.py"),),
 )
+FORK_MODULE = Rename(
+    "multiprocessing",
+    r"\bpopen_fork\b",
+    "_fork",
+    moves=(("multiprocessing/popen_fork.py", "multiprocessing/_fork.py"),),
+)
 
 CPYTHON = [
+    Entry("CPython", "popen_fork", FORK_MODULE, use.POOL_WORKER),
     Entry(
         "CPython",
         "threading._register_atexit",
@@ -269,6 +303,7 @@ ENTRIES = [*GUNICORN, *UVICORN, *RELOADERS, *UWSGI, *TASK_QUEUES, *CPYTHON]
 
 UNTESTED = {
     ("FastAPI", "reload"): "It is the documented option, in three functions, of which any one serves.",
+    ("uvicorn", "signal.signal"): "A handler that is installed through the event loop looks like the application's.",
     ("uWSGI", "atexit"): "It is documented, and nothing shows that uWSGI will not call it.",
     ("uWSGI", "workers"): "It is also an option. unit/process/test_detection.py removes the function.",
     ("mod_wsgi", "process_group"): "It is compiled into Apache's module. unit/process/test_detection.py removes it.",
