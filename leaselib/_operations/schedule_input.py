@@ -40,7 +40,7 @@ def parse_schedule_input(text: str, now: datetime, *, is_one_off: bool) -> Sched
         moment = parse_moment(typed, now)
     except ConfigurationError:
         if is_one_off and len(typed.split()) < MIN_CRON_FIELDS:
-            raise
+            raise  # It cannot be a cron expression, so it was meant as a time.
         return parse_typed_schedule(typed)
     if is_one_off:
         return moment

@@ -132,7 +132,7 @@ def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecor
     metadata = job.metadata
     if "skipped" in metadata:
         skip = current_skip(job, now_ms)
-        if skip is None or skip.slot_ms == request.slot_ms:
+        if skip is None or skip.slot_ms == request.slot_ms:  # The clock was set back, or the slot runs after all.
             metadata = metadata.copy()
             del metadata["skipped"]
     if request.local is not None:
@@ -171,7 +171,7 @@ def record_skip(
             if previous.reason in (outcome, "overlap"):
                 return job
             streak = previous.streak
-        elif newest_ms is None or newest_ms < previous.slot_ms:
+        elif newest_ms is None or newest_ms < previous.slot_ms:  # No run has started since the previous skip.
             streak += previous.streak
     return job._replace(metadata={**job.metadata, "skipped": [request.slot_ms, outcome, streak]})
 

@@ -89,7 +89,7 @@ def _checked_lines(source: io.BufferedReader) -> Iterator[Header | Item]:
             continue
         if isinstance(line, Header):
             if open_header is not None:
-                break
+                break  # Files can be joined, but the previous one was cut off.
             open_header = number
         yield line
     if is_empty:
@@ -125,8 +125,10 @@ def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
         while line := text.readline(MAX_LINE_LENGTH + 1):
             number += 1
             if len(line) > MAX_LINE_LENGTH:
-                yield number, line
-            elif (content := line.strip(_PADDING)) and not content.startswith(_COMMENTS):
+                yield number, line  # Stripping it could hide that it is too long.
+                continue
+            content = line.strip(_PADDING)
+            if content and not content.startswith(_COMMENTS):
                 yield number, content
     except UnicodeError:
         raise InvalidExportError(
