@@ -248,7 +248,7 @@ FORK_MODULE = Rename(
 )
 
 CPYTHON = [
-    Entry("CPython", "popen_fork", FORK_MODULE, use.POOL_WORKER),
+    Entry("CPython", "popen_fork", FORK_MODULE, use.POOL_WORKER, retired=True),
     Entry(
         "CPython",
         "threading._register_atexit",
