@@ -6,7 +6,7 @@ from leaselib._core.claims.startup import RECHECK_MS
 from leaselib._core.shard import MAX_HUNG_HANDLERS
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import create_finished_run, hourly, without_catch_up
-from tests.support.harness import START_MS, Delivery, Work, World
+from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
 @pytest.fixture
@@ -93,3 +93,18 @@ def test_run_survives_an_outage_with_a_permanent_error(world):
     a = world.instance(on_start())
     world.advance(60_000)
     assert a.summary("store_error", "skip", "start") == [("store_error", "permanent"), ("start", "manual")]
+
+
+@pytest.mark.parametrize(("overlap", "waits"), [("skip", True), ("allow", False)])
+def test_run_waits_for_a_live_run_only_if_they_must_not_overlap(world, overlap, waits):
+    world.work = lambda instance, attempt: Work(20_000)
+    a = world.instance(spec("job", every=3_600, overlap=overlap))
+    world.advance(5_000)
+    assert len(a.events("start")) == 1
+    world.requests.clear()
+    b = world.instance(on_start(overlap=overlap))
+    world.advance(5_000)
+    manual_claims = [request for request in world.sent("claim") if request.body.reason == "manual"]
+    assert len(manual_claims) == (0 if waits else 1)
+    world.advance(20_000)
+    assert [event.reason for event in b.events("start")] == ["manual"]
