@@ -38,7 +38,7 @@ class StoredJobRewind:
 
     def _on_page(self, query: FindJobs, found: FoundJobs, now_ms: int) -> None:
         if self._queries[:1] != [query]:
-            return
+            return  # The pass has moved on, or has begun again, since this page was requested.
         # Corrected jobs leave the page and others move up, so a page is finished only once it stays the same.
         new_jobs = [job for job in found.jobs if job not in self._loaded]
         self._loaded = found.jobs

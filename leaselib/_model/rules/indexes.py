@@ -14,6 +14,9 @@
 | `running` | with an unfinished run | 0 |
 | `abandoned` | with an unfinished run that has an input and no live lease | 0 |
 
+The poll for stored jobs reads `abandoned` to find their dead runs. Every run of a stored job has an input, which holds
+its definition. Requiring one leaves out the scheduled runs of jobs in code, which the expired-lease scan finds.
+
 A store updates its indexes whenever it writes a job.
 """
 

@@ -44,6 +44,7 @@ def trim_limit(request: ClaimRequest, job: JobRecord) -> int:
     excess = job.ended - request.history_size
     if excess <= 0:
         return 0
+    # Kept failures are among the candidates but are not trimmed. They must not fill the batch, or trimming would stop.
     return min(TRIM_BATCH + len(kept_failures(request, job)), excess)
 
 
