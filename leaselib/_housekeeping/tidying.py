@@ -2,6 +2,9 @@
 
 Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. It therefore hides such
 a job and leaves everything that decides what runs, until the job has been gone for 30 days. See `registry.hiding`.
+
+A job in code has one registration per *holder*, which is either a group of instances that started with the same jobs,
+or a single instance that has added or removed the job since. See `_model.registry`.
 """
 
 from __future__ import annotations
@@ -39,13 +42,18 @@ def clean_up(scan: Scan) -> None:
 
 
 def _rewind(job: DefinedJob, now_ms: int) -> dict[str, object]:
-    """Take back a due time that a claim of a sparser schedule has left, because it hides slots and alerts."""
+    """Return the change that moves a job's due time back, if that time skips slots of the schedule in force.
+
+    Suppose that a deploy changes a job from daily to hourly, and an old instance makes one more claim. That claim sets
+    the due time to tomorrow. The `overdue` index follows the due time, so the scan would not notice until then that
+    the hourly slots do not start. A stored job has only one schedule at a time, so it needs no such correction.
+    """
     due_ms = job.state.facts.due_ms
     schedule = job.schedule
     if job.stored is not None or schedule is None or due_ms is None:
         return {}
     next_ms = schedule.next_ms(now_ms)
-    if next_ms is None or next_ms >= due_ms:
+    if next_ms is None or next_ms >= due_ms:  # The due time skips no future slot.
         return {}
     first_ms = first_unsettled_ms(job.state, schedule, now_ms)
     if first_ms is None or first_ms >= due_ms:
@@ -56,7 +64,11 @@ def _rewind(job: DefinedJob, now_ms: int) -> dict[str, object]:
 def _tidy_code_jobs(scan: Scan) -> None:
     """Hide the jobs that a deploy dropped and delete dead registrations. Skip this if nothing changed."""
     progress = scan.progress
+    # `progress.code` is a cursor in the index of the jobs in code. A pass over that index can take several scans.
     if progress.code == START:
+        # Whether a job seems dropped depends on whether its last instance has stopped, and on `Fleet.has_successor`,
+        # which uses these facts about the running instances. The time is included for what changes while they stay
+        # the same, such as the age of a silent instance.
         instances = sorted(
             (holders_of(one), one.report and one.report.related_groups, is_registering(one))
             for one in scan.fleet.running
@@ -91,6 +103,11 @@ def _tidy(scan: Scan, names: list[str]) -> None:
 
 
 def _has_lost_all_holders(job: DefinedJob) -> bool:
+    """Return whether a job still counts as defined, although no registration in its record has a definition.
+
+    This follows from the record alone. In contrast, `job.dropped` is judged by the instances that have or had the job,
+    and is false for a listed job without any.
+    """
     return job.state.facts.is_defined and not job.versions
 
 

@@ -101,7 +101,7 @@ class Alarm:
         latest_ms = clock.SYSTEM.boot_ms() + self._max_sleep_ms
         self._wake_ms = latest_ms if due_ms is None else min(due_ms, latest_ms)
         try:
-            while True:
+            while True:  # `wake_by` may only have set an earlier time, so a notification need not end the sleep.
                 notified = self._condition.wait(max(0.0, clock.SYSTEM.seconds_until(self._wake_ms)))
                 if not notified or clock.SYSTEM.boot_ms() >= self._wake_ms:
                     return
