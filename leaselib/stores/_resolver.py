@@ -26,6 +26,7 @@ class Resolver(Generic[T]):
 
     def resolve(self, deadline: Deadline) -> list[T]:
         """Return the addresses, with those that have failed at the end, or raise OSError."""
+        # If there are addresses to fall back on, leave most of the time for connecting to them.
         call = self._call.run(Deadline(deadline.left() / 4) if self._known else deadline)
         if self._known and (call is None or call.timed_out):
             return self._prioritize(self._known)

@@ -28,7 +28,7 @@ def reindex(session: Session, config: PostgresConfig, timeout_s: float) -> Itera
 
     last_entry = _BEFORE_FIRST_ENTRY
     while last_entry := call("delete_stale_entries_9", last_entry):
-        yield []
+        yield []  # This step counts no jobs, but the caller still reports progress.
     last_job = ""
     while jobs := json.loads(call("add_missing_entries_9", last_job)):
         yield [_inspect(job, metadata) for job, metadata in jobs]

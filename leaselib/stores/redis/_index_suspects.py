@@ -7,6 +7,10 @@ Each source of suspects covers one of the ways in which that happens:
 | `unindexed` | the jobs that release 0.1 left behind. Indexing them is the store's only migration. |
 | `marks` | announced and reported changes on a sharded store |
 | a window of `watched` | claims and finishes on a sharded store that have not been reported |
+
+`_index_upkeep` explains marks and `watched`. A mark is the text "<token> <job>". One that announces a write has the
+writer's token, and must stay until the writer removes it or it expires. One that reports a finished change has an empty
+token, and may be removed as soon as the job has been indexed again.
 """
 
 from __future__ import annotations
@@ -24,6 +28,7 @@ WINDOW_SIZES = {"watched": 200, "marks": 1000}
 """How many members of each source one read inspects. The next read continues after them."""
 
 _CHANGED_BY_RUNS = {"running", "abandoned", "failed", "expires"}
+"""A search of these indexes also inspects `watched`, because an unreported claim or finish may have changed them."""
 
 
 @dataclass(slots=True)
@@ -49,9 +54,11 @@ class Suspects:
     Attributes:
         operations: The operations whose results `collect` needs, by source.
         jobs: The suspects.
-        damaged: The suspects that must be indexed again even if their stored entries are correct.
+        damaged: The suspects that must be indexed again even if their stored entries are correct, because only
+            that removes their mark or completes their migration. Otherwise they would remain suspects.
         unindexed: The suspects that the migration has to index.
-        expired_tokens: For each job, the tokens of its marks that may be removed.
+        expired_tokens: For each job, the tokens of its marks that may be removed, because they have expired or
+            announce no write.
     """
 
     def __init__(self, executor: ScriptExecutor, cursors: Cursors, index_names: Collection[IndexName]) -> None:

@@ -187,6 +187,8 @@ class IndexUpkeep:
 
     def _remember_change(self, request: AnyRequest, response: object) -> None:
         if isinstance(request, ClaimRequest) and isinstance(response, ClaimResponse):
+            # Other outcomes may have changed the job. A claim without a version is for a job in code, whose start
+            # also puts it in the job set.
             if response.outcome not in ("running", "finished", "early"):
                 self._changed.add(request.job, is_started=response.outcome == "won" and request.version is None)
         elif isinstance(request, _RUN_ENDINGS) and response is True:
@@ -204,6 +206,8 @@ class IndexUpkeep:
         for job, entries in zip(jobs, inspect_jobs(self._executor, jobs, brief_deadline(deadline)), strict=True):
             if not isinstance(entries, StoreError):
                 self._changed.set_listed(job, is_listed="listed" in entries)
+                # The token also serves as the new stamp. True means that a writer calls: if the stamp has changed
+                # meanwhile, the job is marked, so that a reader indexes it.
                 arguments = (job, stamps[job], token, entries, [token], True)
                 operations.append(self._executor.on_indexes("store_entries", *arguments))
         self._executor.run(operations, brief_deadline(deadline))

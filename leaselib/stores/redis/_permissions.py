@@ -31,6 +31,7 @@ def check_permissions(config: RedisConfig, connection: NodeConnection, deadline:
     if not {"eval", "get"}.isdisjoint(denied) and "sadd" in denied:
         denied.remove("sadd")  # Its probe needs those.
     _job_set, *index_keys = keyspace.index_keys()
+    # Only stored jobs are in `due`, and all its scores are 0. This finds one without needing ZRANGEBYLEX.
     due = connection.call("ZRANGEBYSCORE", index_keys[INDEX_NAMES.index("due")], 0, 0, "LIMIT", 0, 1, deadline=deadline)
     return evaluate_permissions(denied, has_stored_jobs=isinstance(due, list) and bool(due))
 

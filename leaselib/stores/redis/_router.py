@@ -61,6 +61,7 @@ class Router:
         connection = self._connections.get(node)
         if connection is None:  # WAIT on a new connection would not cover the writes.
             return 0
+        # A timeout of 0 would make WAIT block forever.
         reply = connection.call("WAIT", replicas, max(1, int(wait_s * 1000)), deadline=deadline)
         if isinstance(reply, Exception):
             raise reply
@@ -165,6 +166,7 @@ class Router:
         try:
             connection = self._connection_to(source, deadline)
             for key in keys:
+                # The source node replies ASK only for a key that it does not have.
                 if type(connection.call("HGET", key, "", deadline=deadline)) is not AskError:
                     return
         except DRIVER_ERRORS as error:

@@ -49,6 +49,8 @@ def _connect(target: _Target, options: Mapping[str, Any], deadline: Deadline) ->
     sock = socket.socket(family, kind, protocol)
     try:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # Make closing discard unsent data. Otherwise the kernel could still deliver a request that has timed out,
+        # after a later one that it would undo.
         _tcp.set_reset_on_close(sock, enabled=True)
         if options.get("socket_keepalive", True):
             _tcp.enable_keepalive(sock)

@@ -68,16 +68,18 @@ class Checkpointer:
     def run(self, occasion: Occasion) -> None:
         """Move new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
 
-        The application's deferred transactions fail if they meet our write lock, so wait a while for it to pause. A
-        claim does not wait, because its job may be a backup.
+        The application's deferred transactions fail if they meet our write lock, so skip the checkpoint until the
+        application has paused. There are two exceptions. A claim does not wait, because its job may be about to
+        copy the database file. Other writes stop waiting once the file has been out of date for `MAX_WAIT_FOR_PAUSE_S`.
         """
         try:
             if occasion == "read":
                 version = self._db.execute("PRAGMA data_version").fetchall()
-                is_wanted = version == self._seen_version  # Nobody has committed since the last look.
+                is_wanted = version == self._seen_version  # No other connection has committed since the last check.
                 self._seen_version = version
             else:
                 is_overdue = now_s() - self._up_to_date_s >= MAX_WAIT_FOR_PAUSE_S
+                # An empty log before our write shows a pause too: nobody had committed since it was last emptied.
                 is_wanted = occasion == "claim" or self._was_empty or is_overdue
             if is_wanted and self._wal_path.stat().st_size and _schema.has_foreign_tables(self._db):
                 self._checkpoint()
@@ -94,6 +96,7 @@ class Checkpointer:
             self._second_db = None
 
     def _checkpoint(self) -> None:
+        """Take the two steps that the module describes. `second_db` holds the write lock, and `db` is the reader."""
         db = self._db
         second_db = self._second_db = self._second_db or self._connect_again()
         if second_db is None:
@@ -105,8 +108,10 @@ class Checkpointer:
                     return  # SQLite would copy only some pages, and a copy of the file would then be malformed.
                 [(is_busy, frames, copied_frames)] = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
                 if is_busy or copied_frames < frames:
-                    return
+                    return  # Step 2 is safe only if the database file has every commit.
                 self._up_to_date_s = now_s()
+                # Start the reader of step 2. BEGIN alone takes no lock, so the pragma reads something. The reader
+                # must start under the write lock, while the file is still complete, and stay until the log is empty.
                 db.execute("BEGIN")
                 reading.callback(db.execute, "ROLLBACK")
                 db.execute("PRAGMA schema_version").fetchall()
