@@ -1,4 +1,4 @@
-"""Jobs, handler behaviour and randomness for simulated instances."""
+"""Jobs, handler behaviour and randomness for the harness's instances."""
 
 import random
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ def spec(name="job", every=60, **options):
 
 @dataclass(frozen=True)
 class Work:
-    """A simulated handler that returns, or raises `error`, after `duration_ms`.
+    """A scripted handler that returns, or raises `error`, after `duration_ms`.
 
     It raises `abort_delay_ms` after being told to stop. With None it ignores the signal.
     """
