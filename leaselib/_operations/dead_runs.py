@@ -6,18 +6,39 @@ caller shows that with a run request that already names the dead run, and so can
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 
 from leaselib._model import run_requests
 from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest
 from leaselib._model.records import RunRecord
 from leaselib._model.requests import GetRun, Ping, UpdateJobMetadata
+from leaselib._model.views import Run
 from leaselib._operations.storage import Storage
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 
 POLL_INTERVAL_S = 0.1
+
+Follower = Callable[[Run], object]
+"""Waits for the end of a continued run, however long that takes."""
+
+current_follower: ContextVar[Follower | None] = ContextVar("leaselib_follower", default=None)
+
+
+@contextmanager
+def following_continued_runs(follower: Follower) -> Iterator[None]:
+    """Let this thread's requests outwait a continued run, instead of being refused if it outlasts their `wait`.
+
+    This is no argument of `Store.run_now` and `Store.rerun`, because a custom store may override those methods.
+    """
+    token = current_follower.set(follower)
+    try:
+        yield
+    finally:
+        current_follower.reset(token)
 
 
 class TakeoverWait:

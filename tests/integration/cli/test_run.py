@@ -6,6 +6,7 @@ import pytest
 
 from leaselib import (
     Scheduler,
+    SQLiteStore,
     open_store,
 )
 from tests.support.cluster import CLUSTER_STORES
@@ -82,7 +83,7 @@ def test_only_success_exits_zero(cli, db, monkeypatch, ending, code, output_form
         else:
             db.store.finish("sync", run.slot, run.token, ending)
 
-    monkeypatch.setattr("leaselib._operations.manual_runs.ManualRuns.run_now", lambda *args, **options: run)
+    monkeypatch.setattr(SQLiteStore, "run_now", lambda *args, **options: run)
     monkeypatch.setattr("leaselib._util.clock.sleep", end_run)
     result = cli("run", db.url, "sync", *output_format)
     assert result.code == code

@@ -4,11 +4,15 @@ import json
 from contextlib import ExitStack
 from datetime import datetime, timezone
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
 from leaselib import Every, Scheduler, StoreError, overview
+from leaselib._operations.dead_runs import following_continued_runs
 from leaselib._operations.manual_runs import ManualRuns
+from leaselib._util import clock
+from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
@@ -142,11 +146,38 @@ def test_continued_rerun_of_a_function_without_ctx_repairs_both_slots(crash, kin
 @both_kinds
 def test_rerun_is_dropped_if_a_repair_does_its_slot_while_it_waits(crash, kind):
     site = crash(kind)
-    action = ManualRuns(site.store, actor=None, reason="", timeout=10)
-    action.follow = lambda run: site.command("rerun", "--missing", "--yes")
-    with pytest.raises(StoreError, match="has just been rerun"):
-        action.rerun("job", "04:00:00Z", 30)
+    repair_meanwhile = following_continued_runs(lambda run: site.command("rerun", "--missing", "--yes"))
+    with repair_meanwhile, pytest.raises(StoreError, match="has just been rerun"):
+        site.store.rerun("job", "04:00:00Z")
     assert site.done == [3, 4, 5]
+
+
+@pytest.mark.parametrize(("command", "method"), [("run", "run_now"), ("rerun", "rerun")])
+def test_command_calls_the_method_that_a_custom_store_may_override(crash, monkeypatch, command, method):
+    site = crash("code")
+    override = Mock(wraps=getattr(site.store, method))
+    monkeypatch.setattr(site.store, method, override)
+    site.command(command, "job")
+    override.assert_called_once()
+
+
+@pytest.mark.parametrize("method", ["run_now", "rerun"])
+def test_continued_run_and_request_share_one_wait(crash, monkeypatch, method):
+    site = crash("code")
+    site.duration = 20
+    monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda: to_ms(site.store.now()))
+    called_at = site.store.now()
+    deadlines = []
+    submit = ManualRuns._submit
+
+    def note_deadline(self, state, request_id, request, *rest):
+        deadlines.append(request.deadline_ms)
+        submit(self, state, request_id, request, *rest)
+
+    monkeypatch.setattr(ManualRuns, "_submit", note_deadline)
+    getattr(site.store, method)("job", wait=30)
+    assert site.done[0] == 3
+    assert deadlines == [to_ms(called_at) + 30_000]
 
 
 @both_kinds
