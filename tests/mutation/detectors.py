@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.model.explorer import Walk
+from tests.random_operations.explorer import Walk
 from tests.seeded_core import runner
 from tests.seeded_core.generator import LONG_RUN_SEEDS, make_plan
 from tests.seeded_core.real_store import check_plan_on
