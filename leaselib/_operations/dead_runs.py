@@ -12,9 +12,12 @@ from contextvars import ContextVar
 
 from leaselib._model import run_requests
 from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest
-from leaselib._model.records import RunRecord
+from leaselib._model.records import JobState, RunRecord
+from leaselib._model.registry import StoredDefinition
 from leaselib._model.requests import GetRun, Ping, UpdateJobMetadata
+from leaselib._model.run_input import RunInput
 from leaselib._model.views import Run
+from leaselib._operations.put_planning import current_definition
 from leaselib._operations.storage import Storage
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
@@ -39,6 +42,26 @@ def following_continued_runs(follower: Follower) -> Iterator[None]:
         yield
     finally:
         current_follower.reset(token)
+
+
+def does_requested_work(state: JobState, run: RunRecord, rerun_of_ms: int | None, *, has_no_context: bool) -> bool:
+    """Return whether a dead run, once it is continued, does what a rerun or an extra run is requested for."""
+    if run.original_ms == rerun_of_ms:
+        return True
+    if _has_former_arguments(state, run):
+        return False
+    repeats_extra_run = rerun_of_ms is None and run.is_extra
+    return has_no_context or repeats_extra_run
+
+
+def _has_former_arguments(state: JobState, run: RunRecord) -> bool:
+    """Return whether a stored job has got another handler or other arguments since a run started."""
+    text = RunInput.decode(run.run_input).definition
+    current = current_definition(state)
+    if text is None or current is None:
+        return False
+    former = StoredDefinition.decode(text)
+    return (former.handler, former.kwargs) != (current.handler, current.kwargs)
 
 
 class TakeoverWait:

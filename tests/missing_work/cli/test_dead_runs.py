@@ -132,6 +132,41 @@ def test_continued_run_is_the_extra_run_of_a_function_without_ctx(crash, kind):
 
 
 @both_kinds
+def test_repeating_an_extra_run_that_crashed_does_its_work_once(crash, kind, caplog):
+    site = crash(kind)
+    site.command("rerun", "job", "03:00:00Z")
+    site.crashes = True
+    site.store.run_now("job")
+    site.restart_at(6)
+    site.store.run_now("job")
+    site.simulation.advance(minutes=5)
+    assert site.done == [3, "extra"]
+    assert "No other run starts" in caplog.text
+
+
+@pytest.mark.parametrize(("recipient", "expected"), [("former", ["former"]), ("current", ["former", "current"])])
+def test_continued_run_does_not_stand_in_for_one_with_other_arguments(recipient, expected):
+    scheduler = Scheduler("memory://")
+    calls = []
+
+    @scheduler.handler("mail")
+    def mail(to):
+        calls.append(to)
+        if len(calls) == 1:
+            simulation.kill()
+
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("job", "mail", Every(hours=1), kwargs={"to": "former"}, catch_up=0)
+        simulation.advance(hours=2, minutes=30)
+        scheduler.put_job("job", "mail", Every(hours=1), kwargs={"to": recipient}, catch_up=0, max_runtime="1h")
+        simulation.start()
+        simulation.advance(minutes=1)
+        simulation.store.run_now("job")
+        simulation.advance(minutes=1)
+    assert calls[1:] == expected
+
+
+@both_kinds
 def test_continued_rerun_of_a_function_without_ctx_repairs_both_slots(crash, kind):
     site = crash(kind, plain=True)
     site.command("run", "job")
