@@ -1,10 +1,13 @@
 """A repair does each missing piece of work once, whatever the kind of job, and a dismissal prevents it."""
 
+from datetime import timedelta
+
 import pytest
 
-from leaselib import At, StoreError
+from leaselib import At, Cron, Scheduler, StoreError, overview
 from leaselib._operations.dismissing import Dismissing
 from leaselib._util.clock import from_ms
+from leaselib.testing import Simulation
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import spec
 from tests.support.incidents import Incident, both_kinds, lost, queue_reruns, slot, start
@@ -226,3 +229,29 @@ def test_dismissed_one_off_is_not_rerun_in_bulk(ending):
     assert job.store.dismiss("job", *job.view.failed_slots) == 1
     assert [queue_reruns(job.world, state) for state in ("lost", "failed", "failures")] == [0, 0, 0]
     assert not job.view.failed
+
+
+@pytest.mark.parametrize(
+    ("failures", "minutes", "calls_of_the_repair"),
+    [(3, 60, 1), (2, 60, 0), (3, 7, 1)],
+    ids=["gave up", "succeeded", "still trying"],
+)
+def test_tries_of_a_one_off_that_becomes_recurring_are_one_piece_of_work(failures, minutes, calls_of_the_repair):
+    scheduler = Scheduler("memory://")
+    calls = []
+
+    @scheduler.handler("remind")
+    def remind(ctx):
+        calls.append(ctx.slot)
+        if len(calls) <= failures:
+            if len(calls) < 3:
+                scheduler.put_job("job", "remind", At(ctx.slot + timedelta(minutes=5)))
+            raise ConnectionError
+
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        scheduler.put_job("job", "remind", At(simulation.now + timedelta(minutes=1)))
+        simulation.advance(minutes=minutes)
+        scheduler.put_job("job", "remind", Cron("0 9 * * *"))
+        simulation.advance(minutes=1)
+        (job,) = overview(simulation.store)
+    assert (len(job.failed_slots), list(job.lost)) == (calls_of_the_repair, [])
