@@ -17,21 +17,7 @@ class Migration(migrations.Migration):
                 (
                     "cron",
                     models.CharField(
-                        blank=True,
-                        help_text="Minute, hour, day, month and weekday, such as 30 9 * * mon-fri",
-                        max_length=200,
-                    ),
-                ),
-                (
-                    "interval",
-                    models.CharField(
-                        blank=True, help_text="Instead of cron, such as 90 minutes or 2 weeks", max_length=50
-                    ),
-                ),
-                (
-                    "start",
-                    models.DateTimeField(
-                        blank=True, help_text="The interval's first run, in the site's time zone", null=True
+                        help_text="Minute, hour, day, month and weekday, such as 30 9 * * mon-fri", max_length=200
                     ),
                 ),
                 (
