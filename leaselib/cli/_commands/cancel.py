@@ -14,7 +14,7 @@ from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import CANCEL_WARNING
-from leaselib._util.formatting import format_iso, format_time
+from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command
 from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments, _json
@@ -48,7 +48,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
-        example = suggest_command("rerun", cancelled[0].job, format_iso(cancelled[0].slot))
+        # Without a slot, that command refuses work that the cancelled call has done, or may still do.
+        example = suggest_command("rerun", cancelled[0].job)
         print_warnings([f"{CANCEL_WARNING} For example, use {example}."])
     return ExitCode.SUCCESS
 
