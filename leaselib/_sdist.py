@@ -47,8 +47,9 @@ class PackageMetadata(egg_info):
 
     def run(self) -> None:
         # Start from the file, because one build may run this command several times.
-        readme = Path("README.md").read_text("utf-8")
-        self.distribution.metadata.long_description = index_description(readme)
+        readme = Path("README.md")
+        if readme.exists():  # A vendored copy or a container's build context may omit it.
+            self.distribution.metadata.long_description = index_description(readme.read_text("utf-8"))
         super().run()
 
 

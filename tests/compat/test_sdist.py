@@ -83,3 +83,12 @@ def test_distributions_hold_the_tracked_files(dist):
         installed = {name for name in wheel.namelist() if ".dist-info/" not in name}
     package = {name for name in tracked if name.startswith("leaselib/") and not name.startswith("leaselib/docs/")}
     assert installed == package, "Update package_data in setup.cfg."
+
+
+def test_wheel_builds_from_a_copy_without_any_documentation(tmp_path):
+    shutil.copytree(PROJECT_ROOT / "leaselib", tmp_path / "leaselib", ignore=shutil.ignore_patterns("docs", "*.pyc"))
+    for name in ("setup.cfg", "pyproject.toml"):
+        shutil.copy(PROJECT_ROOT / name, tmp_path)
+    subprocess.run([sys.executable, "-m", "build", "--wheel", "--no-isolation"], cwd=tmp_path, check=True)
+    with zipfile.ZipFile(*tmp_path.glob("dist/*.whl")) as wheel:
+        assert "leaselib/scheduler.py" in wheel.namelist()
