@@ -133,6 +133,11 @@ def is_handler_child() -> bool:
     return _forked_by_handler or is_command or inherited_settings().get(_HANDLER_MARK) is True
 
 
+def is_disabled_by_handler() -> bool:
+    """Return whether a handler started this process with `LEASELIB_DISABLED`, as `ctx.call` always does."""
+    return "LEASELIB_ATTEMPT" in os.environ and os.environ.get("LEASELIB_DISABLED") == "1"
+
+
 def is_called_by_handler() -> bool:
     """Return whether the caller is a handler or listener, or a thread or process that a handler has started."""
     thread = threading.current_thread()

@@ -3,9 +3,9 @@
 PROGRAMS = {
     "web.py": """
 import sys
-from leaselib._hosts import gunicorn as gunicorn_hooks
+from leaselib._hosts import request_limit
 from tests.support import instance_program
-gunicorn_hooks.MAX_RECYCLING_DELAY_MS = 1000
+request_limit.MAX_RECYCLING_DELAY_MS = 1000
 app = instance_program.make_app()
 if __name__ == "__main__":
     app.run(port=int(sys.argv[1]), debug="debug" in sys.argv)

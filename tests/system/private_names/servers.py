@@ -137,7 +137,7 @@ UVICORN = [
         "config.limit_max_requests",
         word("uvicorn uvicorn_worker", "limit_max_requests"),
         use.ASYNC_RECYCLING,
-        warning="cannot postpone --max-requests",
+        warning="cannot postpone the request limit",
         consequence=CUT_OFF,
     ),
 ]

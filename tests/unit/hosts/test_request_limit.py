@@ -1,11 +1,12 @@
-"""gunicorn's `--max-requests` waits for the jobs that would lose work, for a bounded time."""
+"""A server's request limit waits for the jobs that would lose work, for a bounded time."""
 
+import asyncio
 import threading
 
 import pytest
 
 from leaselib import Scheduler
-from leaselib._hosts import gunicorn
+from leaselib._hosts.request_limit import RequestLimit
 from leaselib._process import registry
 from tests.support.waiting import until
 
@@ -28,7 +29,7 @@ def start_job(monkeypatch):
 
 
 def request_limit(count):
-    return gunicorn.RequestLimit(count, registry.has_work_to_lose)
+    return RequestLimit(count, registry.has_work_to_lose)
 
 
 def is_reached(limit, count):
@@ -58,8 +59,21 @@ def test_job_that_can_continue_from_a_checkpoint_is_not_waited_for(start_job):
 
 
 def test_wait_is_bounded(start_job, monkeypatch):
-    monkeypatch.setattr(gunicorn, "MAX_RECYCLING_DELAY_MS", 50)
+    monkeypatch.setattr("leaselib._hosts.request_limit.MAX_RECYCLING_DELAY_MS", 50)
     limit = request_limit(10)
     start_job()
     assert not is_reached(limit, 10)
     until(lambda: is_reached(limit, 10))
+
+
+@pytest.mark.parametrize("limit", [10, None])
+def test_standalone_uvicorn_serves_until_the_job_has_ended(start_job, limit):
+    uvicorn = pytest.importorskip("uvicorn")
+    server = uvicorn.Server(uvicorn.Config("unused:app", limit_max_requests=limit, log_config=None))
+    with server.capture_signals(), Scheduler("memory://", handle_sigterm=False):
+        end_job = start_job()
+        server.server_state.total_requests = 10
+        assert not asyncio.run(server.on_tick(1))
+        end_job()
+        until(lambda: not registry.has_work_to_lose())
+        assert asyncio.run(server.on_tick(1)) == (limit is not None)

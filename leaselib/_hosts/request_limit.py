@@ -1,0 +1,38 @@
+"""Postpone the recycling of a server's worker, which would stop serving and then cut its jobs off."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from leaselib._util import clock
+
+MAX_RECYCLING_DELAY_MS = 300_000
+"""A worker whose jobs never pause is still recycled, because the limit is usually there to contain a memory leak."""
+
+
+class RequestLimit(int):
+    """A number of requests that counts as reached only while no job would lose work.
+
+    All that uvicorn and gunicorn's workers share is the test `count >= limit`, which calls `limit.__le__`.
+    """
+
+    _has_work_to_lose: Callable[[], bool]
+    _deadline_ms: int | None = None
+
+    def __new__(cls, limit: int, has_work_to_lose: Callable[[], bool]) -> RequestLimit:
+        self = super().__new__(cls, limit)
+        self._has_work_to_lose = has_work_to_lose
+        return self
+
+    def __le__(self, count: int) -> bool:
+        if count < int(self):
+            return False
+        now_ms = clock.SYSTEM.boot_ms()
+        if not self._has_work_to_lose():
+            self._deadline_ms = now_ms  # A worker may ask more than once for one request, so the answer is final.
+        elif self._deadline_ms is None:
+            self._deadline_ms = now_ms + MAX_RECYCLING_DELAY_MS
+        return now_ms >= self._deadline_ms
+
+    def __add__(self, jitter: int) -> RequestLimit:
+        return RequestLimit(int(self) + jitter, self._has_work_to_lose)
