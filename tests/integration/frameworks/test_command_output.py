@@ -43,6 +43,23 @@ THREAD_REPORT = """
 import threading
 print("Threads:", [thread.name for thread in threading.enumerate() if "leaselib" in thread.name], flush=True)
 """
+CALL_THAT_STARTS_A_SCHEDULER = """
+import logging, queue, sys
+from leaselib import Scheduler
+
+logging.basicConfig(level=logging.DEBUG if __name__ != "__main__" else logging.WARNING)
+scheduler, outcomes = Scheduler("memory://", catch_up=0), queue.Queue()
+
+def start():
+    scheduler.start()
+
+if __name__ == "__main__":
+    logging.getLogger("leaselib.command").addHandler(logging.StreamHandler(sys.stdout))
+    scheduler.every(days=300, name="job", run_on_start=True)(lambda ctx: ctx.call(start))
+    scheduler.on("success", outcomes.put)
+    with scheduler:
+        print(outcomes.get(timeout=30).name)
+"""
 HOSTS = {
     "django leaselib worker": "INSTALLED_APPS (shop)",
     "waitress --listen 127.0.0.1:{port} --call django.core.wsgi:get_wsgi_application": "INSTALLED_APPS (shop)",
@@ -197,3 +214,27 @@ def test_handler_for_errors_receives_failures_but_no_successes(log_in_worker):
 def test_configured_logger_is_left_alone(log_in_worker, caplog):
     caplog.set_level(logging.ERROR, "leaselib")
     assert log_in_worker(logging.StreamHandler()) == ["failed"]
+
+
+@pytest.mark.parametrize("name", ["leaselib", "leaselib.scheduler"])
+@pytest.mark.parametrize(("level", "first"), [(logging.INFO, "theirs"), (logging.ERROR, "ours")])
+def test_worker_prints_each_record_once_if_only_a_named_logger_has_a_console(
+    monkeypatch, caplog, capsys, name, level, first
+):
+    console = logging.StreamHandler()
+    console.setFormatter(logging.Formatter("theirs %(message)s"))
+    console.setLevel(level)
+    with monkeypatch.context() as patch, caplog.at_level(logging.WARNING):
+        patch.setattr(logging.root, "handlers", [])
+        patch.setattr(logging.getLogger(name), "handlers", [console])
+        with worker_log(logging.INFO):
+            logging.getLogger("leaselib.scheduler").info("success")
+            logging.getLogger("leaselib.scheduler").error("failed")
+            logging.getLogger("shop").info("sold")
+    lines = re.sub(rf"{TIME} \w+ \S+:", "ours", capsys.readouterr().err).splitlines()
+    assert lines == [f"{first} success", "theirs failed", "ours sold"]
+
+
+def test_child_of_ctx_call_does_not_report_that_it_runs_no_jobs(project):
+    project.write("program.py", CALL_THAT_STARTS_A_SCHEDULER)
+    assert project.run("program.py") == "success\n"
