@@ -1,95 +1,159 @@
-"""Reset a Django database connection, and keep exactly one copy of each wrapper that the project has put on it."""
+"""Reset a third-party backend's connection to the state of a new one, including the wrappers that packages install.
+
+Packages wrap a connection when Django creates the object, or when it connects. Whatever is added at another time
+belongs to a call, and is discarded.
+"""
 
 from __future__ import annotations
 
 import functools
 import inspect
-from importlib import import_module
-from typing import Any
+import threading
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
-_KEPT_WRAPPERS = "_leaselib_kept_wrappers"
+from leaselib._hosts.internals import best_effort
+
+KEEPING_WRAPPERS = ("Django or its database backend", "keep a connection's cursor wrappers")
+"""The arguments of `best_effort`."""
+
+_KEEPER = "_leaselib_wrapper_keeper"
+_this_thread = threading.local()
+
+
+def has_third_party_backend(connection: Any) -> bool:
+    """Return whether a connection may hold state that Django does not know, such as a tenant."""
+    return not type(connection).__module__.startswith("django.")
+
+
+def watch_new_connections(connections: Any) -> None:
+    """Record the wrappers of each connection that this thread creates from now on. Other threads are not affected."""
+    if getattr(_this_thread, "watched", None) is connections:
+        return
+    _this_thread.watched = connections
+    with best_effort(*KEEPING_WRAPPERS):
+        if not isinstance(connections.create_connection, _WatchedCreation):
+            connections.create_connection = _WatchedCreation(_original_method(connections, "create_connection"))
 
 
 def initialize_again(connection: Any) -> None:
-    """Return the object to its initial state, except for the project's wrappers."""
+    """Return the object to the state in which it was created."""
     attributes = vars(connection)
-    if earlier := attributes.pop(_KEPT_WRAPPERS, None):
-        earlier.finish()
     previous = dict(attributes)
-    settings, alias, execute_wrappers = connection.settings_dict, connection.alias, connection.execute_wrappers
+    settings, alias = connection.settings_dict, connection.alias
     attributes.clear()
     try:
         connection.__init__(settings, alias)
     except BaseException:
         attributes.update(previous)
         raise
-
-    # A method that appears among the object's own attributes has been replaced by a wrapper.
-    wrapped_methods = [name for name in previous if inspect.isfunction(getattr(type(connection), name, None))]
-    if not execute_wrappers and not wrapped_methods:
-        return
-    kept_attributes = {}
-    for name, value in previous.items():
-        # Wrappers add attributes of their own, such as the original method, or a flag against a second installation.
-        belongs_to_backend = name in attributes or hasattr(type(connection), name)
-        if name in wrapped_methods or not belongs_to_backend:
-            kept_attributes[name] = value
-    attributes.update(kept_attributes)
-    connection.execute_wrappers = execute_wrappers
-    attributes[_KEPT_WRAPPERS] = _KeptWrappers(connection, kept_attributes)
+    if keeper := previous.get(_KEEPER):
+        keeper.restore()
 
 
-class _KeptWrappers:
-    """Removes the duplicates that receivers of `connection_created` install when a reset connection reconnects."""
+class _WatchedCreation:
+    """Stands in for `connections.create_connection`."""
 
-    def __init__(self, connection: Any, attributes: dict[str, Any]) -> None:
+    def __init__(self, create: Callable[..., Any]) -> None:
+        self._create = create
+
+    def __call__(self, *arguments: object, **options: object) -> Any:
+        connection = self._create(*arguments, **options)
+        is_our_thread = hasattr(_this_thread, "watched")
+        if is_our_thread and has_third_party_backend(connection) and _KEEPER not in vars(connection):
+            with best_effort(*KEEPING_WRAPPERS):
+                _WrapperKeeper(connection).attach()
+        return connection
+
+
+class _State(NamedTuple):
+    """All or some of what a connection holds."""
+
+    attributes: dict[str, Any]
+    execute_wrappers: list[object]
+
+
+class _WrapperKeeper:
+    """Repeats after each reset what packages did to a new connection, unless they repeat it themselves."""
+
+    def __init__(self, connection: Any) -> None:
         self._connection = connection
-        self._attributes = attributes
-        self._execute_wrappers = list(connection.execute_wrappers)
-        self._superseded: list[object] = []
-        # Receivers are called in the order of their registration, so this one follows the project's.
-        self._signal = import_module("django.db.backends.signals").connection_created
-        self._signal.connect(self._on_connect)
+        self._original_connect = _original_method(connection, "connect")
+        self._at_creation = self._state()
+        self._added_by_first_connect: _State | None = None
+        self._has_connected = False
 
-    def _on_connect(self, connection: Any, **_extra: object) -> None:
-        if connection is self._connection:
-            self._signal.disconnect(self._on_connect)
-            self._remove_superseded_execute_wrappers()
-            self._undo_second_replacement_of_methods()
+    def attach(self) -> None:
+        """Observe the object's next connect."""
+        self._has_connected = False
+        vars(self._connection).update({_KEEPER: self, "connect": self._connect})
 
-    def _remove_superseded_execute_wrappers(self) -> None:
-        current = self._connection.execute_wrappers
-        kept = self._execute_wrappers
-        added = list(current)
-        for wrapper in kept:
-            if wrapper in added:
-                added.remove(wrapper)
-        added_origins = [_origin(wrapper) for wrapper in added]
-        for wrapper in reversed(kept):
-            if _origin(wrapper) in added_origins and wrapper in current:
-                added_origins.remove(_origin(wrapper))
-                current.remove(wrapper)
-                self._superseded.append(wrapper)
+    def restore(self) -> None:
+        """Add what the object had at its creation, and its constructor has not set again."""
+        for name, value in self._at_creation.attributes.items():
+            vars(self._connection).setdefault(name, value)
+        self._add_execute_wrappers(self._at_creation.execute_wrappers, present=self._connection.execute_wrappers)
+        self.attach()
 
-    def _undo_second_replacement_of_methods(self) -> None:
-        """Keep the first replacement, because the second one calls it."""
-        current = vars(self._connection)
-        replaced_again = {}
-        for name, value in self._attributes.items():
-            if callable(value) and current.get(name, value) is not value:
-                replaced_again[name] = value
-        if any(_origin(current[name]) is _origin(value) for name, value in replaced_again.items()):
-            current.update(replaced_again)  # This includes the attribute in which a wrapper keeps the original method.
+    def _connect(self, *arguments: object, **options: object) -> object:
+        if self._has_connected:  # A call that reconnects still has the wrappers.
+            return self._original_connect(*arguments, **options)
+        before = self._state()
+        result = self._original_connect(*arguments, **options)
+        self._has_connected = True
+        added = self._added_since(before)
+        first = self._added_by_first_connect
+        if first is None:
+            self._added_by_first_connect = added
+            return result
+        # Most receivers of `connection_created` have now installed their wrappers again. Some do so only once.
+        self._add_execute_wrappers(first.execute_wrappers, present=added.execute_wrappers)
+        self._replace_methods(first.attributes, present=added.attributes)
+        return result
 
-    def finish(self) -> None:
-        """Put back each wrapper whose successor was only temporary, as in `with connection.execute_wrapper(...)`."""
-        self._signal.disconnect(self._on_connect)
-        current = self._connection.execute_wrappers
-        for wrapper in self._superseded:
-            origin = _origin(wrapper)
-            count_before = [_origin(kept) for kept in self._execute_wrappers].count(origin)
-            if [_origin(present) for present in current].count(origin) < count_before:
-                current.insert(self._execute_wrappers.index(wrapper), wrapper)
+    def _state(self) -> _State:
+        return _State(dict(vars(self._connection)), list(self._connection.execute_wrappers))
+
+    def _added_since(self, before: _State) -> _State:
+        attributes, execute_wrappers = self._state()
+        for name, value in before.attributes.items():
+            is_replaced_method = self._is_method(name) and attributes.get(name) is not value
+            if not is_replaced_method:
+                attributes.pop(name, None)
+        for wrapper in before.execute_wrappers:
+            if wrapper in execute_wrappers:
+                execute_wrappers.remove(wrapper)
+        return _State(attributes, execute_wrappers)
+
+    def _add_execute_wrappers(self, wanted: list[object], present: list[object]) -> None:
+        origins = [_origin(wrapper) for wrapper in present]
+        for position, wrapper in enumerate(wanted):
+            if _origin(wrapper) in origins:
+                origins.remove(_origin(wrapper))
+            else:  # Not at the end, from where an open `with connection.execute_wrapper(...)` will remove its own.
+                self._connection.execute_wrappers.insert(position, wrapper)
+
+    def _replace_methods(self, wanted: dict[str, Any], present: dict[str, Any]) -> None:
+        missing = [name for name in wanted if self._is_method(name) and name not in present]
+        if not missing:
+            return
+        attributes = vars(self._connection)
+        for name, value in wanted.items():
+            if name in missing:
+                attributes[name] = value
+            elif not hasattr(type(self._connection), name):  # The wrapper may keep the original method here.
+                attributes.setdefault(name, value)
+
+    def _is_method(self, name: str) -> bool:
+        return inspect.isfunction(getattr(type(self._connection), name, None))
+
+
+def _original_method(owner: Any, name: str) -> Callable[..., Any]:
+    """Return a method that we are about to hide. A later patch of its class still takes effect."""
+    method: Callable[..., Any] = getattr(owner, name)
+    if name in vars(owner):
+        return method
+    return lambda *arguments, **options: getattr(type(owner), name)(owner, *arguments, **options)
 
 
 def _origin(wrapper: object) -> object:

@@ -249,7 +249,14 @@ def on_connect(connection, **_):
         connection.is_wrapped = True
         install(connection)
 
+def create_wrapped(self, alias, create=type(connections).create_connection):
+    connection = create(self, alias)
+    install(connection)
+    return connection
+
 connection_created.connect(on_connect)
+if when == "at creation":
+    type(connections).create_connection = create_wrapped
 
 @scheduler.handler("work")
 def work():
@@ -342,10 +349,30 @@ def run_with_backend(folder, program, backend, *arguments):
     return project.run("program.py", *arguments)
 
 
-@pytest.mark.parametrize("when", ["once", "unless flagged", "always"])
+@pytest.mark.parametrize("when", ["once", "unless flagged", "always", "at creation"])
 @pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "add_new_closure", "add_two_of_a_kind", "replace_cursor"])
 def test_third_party_backend_keeps_each_wrapper_once_and_forgets_its_tenant(tmp_path, wrapper, when):
     assert json.loads(run_with_backend(tmp_path, WRAPPED_CONNECTION, BACKEND, wrapper, when)) == [["public", 1]] * 3
+
+
+@pytest.mark.parametrize("when", ["once", "at creation"])
+@pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "replace_cursor"])
+def test_nothing_that_a_job_adds_to_a_wrapped_connection_reaches_the_next_job(tmp_path, wrapper, when):
+    """The backend declares no tenant, and each job leaves state and wrappers both before and after it connects."""
+    program = WRAPPED_CONNECTION.replace(
+        "    connection.ensure_connection()\n",
+        "    inherited = getattr(connection, 'tenant', 'public')\n"
+        "    connection.tenant = 'early'\n"
+        "    add_new_closure(connection)\n"
+        "    connection.ensure_connection()\n",
+    ).replace(
+        "    states.put([connection.tenant, len(calls)])\n",
+        "    states.put([inherited, len(calls)])\n"
+        "    connection.cursor = lambda: 1 / 0\n"
+        "    connection.execute_wrappers.append(lambda *_: 1 / 0)\n",
+    )
+    backend = BACKEND + "del DatabaseWrapper.tenant"
+    assert json.loads(run_with_backend(tmp_path, program, backend, wrapper, when)) == [["public", 2]] * 3
 
 
 def test_temporary_wrapper_does_not_displace_a_permanent_one_of_its_kind(tmp_path):

@@ -139,17 +139,27 @@ OTHER_BACKEND = feature(
     "django",
     """
 from django.db import connections
+from django.db.backends.signals import connection_created
 
 used = []
 
+def wrap_once(connection, **_):
+    if not used:
+        connection.cursor = lambda: "wrapped"
+
+connection_created.connect(wrap_once)
+
 def work():
     connection = connections["default"]
+    connection.ensure_connection()
     connection.tenant = "customer"
-    connection.cursor = lambda: "wrapped"
     used.append(connection)
 
 def holds():
-    return (used[0].tenant, used[0].cursor()) == ("public", "wrapped")
+    connection = used[0]
+    connection.inc_thread_sharing()
+    connection.ensure_connection()
+    return (connection.tenant, connection.cursor()) == ("public", "wrapped")
 """,
     files=[
         ("backend/base.py", TENANT_BACKEND),

@@ -52,6 +52,20 @@ DJANGO = [
     Entry(
         "Django", "execute_wrappers", word("django", "execute_wrappers"), uses.OTHER_BACKEND, warning="cursor wrappers"
     ),
+    Entry(
+        "Django",
+        "create_connection",
+        word("django", "create_connection"),
+        uses.OTHER_BACKEND,
+        warning="cursor wrappers",
+    ),
+    Entry(
+        "Django",
+        "DatabaseWrapper.connect",
+        Rename("django", r"(?<=def )connect(?=\(self\):)|(?<=self\.)connect(?=\(\))", "open_connection"),
+        uses.OTHER_BACKEND,
+        warning="cursor wrappers",
+    ),
     Entry("Django", "subcommand", word("django", "subcommand"), uses.RUNSERVER),
     Entry("Django", "subcommand", word("django", "subcommand"), uses.START_IN_READY),
     Entry(
