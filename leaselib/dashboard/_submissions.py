@@ -35,7 +35,7 @@ class SubmissionMarker:
         return not already_existed
 
     def release(self) -> None:
-        """Allow the form to be sent again, because it has changed nothing."""
+        """Allow the form to be sent again, because it has changed nothing or is safe to repeat."""
         if self._has_id:
-            with suppress(StoreError):  # The user must still learn why nothing changed. A fresh page has a new form.
+            with suppress(StoreError):  # The user must still learn what went wrong. A fresh page has a new form.
                 self._store.send_request(PutEntry(EntryKind.SUBMITTED_FORMS, self._name, ""), DEFAULT_TIMEOUT_S)
