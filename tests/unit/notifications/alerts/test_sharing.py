@@ -228,6 +228,63 @@ def test_job_that_loses_slots_again_for_the_same_reason_is_reported_after_an_hou
     assert len(site.subjects) == (1 if is_dismissed else 2)
 
 
+def test_deploy_that_adds_a_job_keeps_the_hourly_limit_for_lost_slots(site):
+    site.scheduler.add(lambda ctx: None, Every(minutes=1), name="rates")
+    with site.simulate(instances=1) as simulation:
+        for number in range(3):
+            site.be_down(minutes=5)
+            site.scheduler.add(lambda ctx: None, Every(days=1), name=f"new-{number}")
+        simulation.advance(minutes=45)
+        assert len(site.subjects) == 1
+        simulation.advance(hours=3)
+    assert site.subjects == ["rates has lost slots"] * 2
+
+
+@pytest.mark.parametrize(("is_dismissed", "remaining"), [(False, "'rates', 'report'"), (True, "'report'")])
+def test_new_loss_names_a_held_back_one_only_if_it_remains(site, is_dismissed, remaining):
+    site.scheduler.cron("0,10 * * * *", name="rates", catch_up=0)(lambda ctx: None)
+    site.scheduler.cron("20 * * * *", name="report", catch_up=0)(lambda ctx: None)
+    with site.simulate(instances=1) as simulation:
+        for _ in range(2):
+            site.be_down(minutes=9)
+        if is_dismissed:
+            simulation.store.dismiss("rates")
+        site.be_down(minutes=9)
+    assert len(site.texts) == 2
+    assert f"\n\nThe problem remains for {remaining}." in site.texts[1]
+
+
+def test_slot_that_is_lost_at_the_very_time_of_another_alert_is_reported(site):
+    def export(ctx):
+        if ctx.reason == "manual":
+            if ctx.job == "orders":
+                simulation.store.run_now("rates")
+            ctx.sleep(100)
+
+    site.scheduler.cron(minute=0, name="orders")(export)
+    site.scheduler.cron(minute=0, second=alerts.GATHER_MS // 1000, name="rates")(export)
+    with site.simulate() as simulation:
+        simulation.advance(hours=1)
+        simulation.store.run_now("orders")
+        simulation.advance(minutes=5)
+    assert site.subjects == ["orders has lost slots", "rates has lost slots"]
+
+
+@pytest.mark.parametrize("takes_ctx", [True, False])
+def test_first_command_in_the_warning_about_lost_slots_repeats_no_work(site, caplog, takes_ctx):
+    caplog.set_level(logging.WARNING, "leaselib")
+    calls = []
+    function = (lambda ctx: calls.append(ctx.slot)) if takes_ctx else (lambda: calls.append(None))
+    site.scheduler.add(function, Every(minutes=1), name="rates")
+    with site.simulate(instances=1) as simulation:
+        site.be_down(minutes=5)
+        (warning,) = (text for text in caplog.messages if " lost, because" in text)
+        command = re.search(r"`leaselib ([^`]*)`", warning)[1].replace(" URL", "")
+        calls_before = len(calls)
+        assert run_command(shlex.split(command), "sqlite:///jobs.db", simulation.store) == 0
+    assert (len(calls) > calls_before) is takes_ctx  # Without ctx, the run that caught up has done the work.
+
+
 @pytest.mark.parametrize("kind", ["code", "stored"])
 def test_slots_that_extra_runs_displace_do_not_hold_back_a_downtime_of_the_same_job(site, kind):
     def sync(ctx):
