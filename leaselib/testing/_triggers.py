@@ -54,6 +54,9 @@ class Triggers:
         occurrence = self._times_reached[point] + check_int("number", number, minimum=1)
         self._actions.setdefault((point, occurrence), []).append(action)
 
+    def _awaits_check(self) -> bool:
+        return any(point == "check" for point, _ in self._actions)
+
     def _fire_triggers(self, point: Point) -> None:
         self._times_reached[point] += 1
         for action in self._actions.pop((point, self._times_reached[point]), []):
