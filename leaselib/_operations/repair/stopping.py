@@ -1,4 +1,4 @@
-"""Stop a repair that nobody follows, by dropping its queued reruns. Their slots stay listed."""
+"""Stop a repair by dropping its queued reruns. Their slots stay listed, and a command that follows them ends."""
 
 from __future__ import annotations
 
