@@ -12,8 +12,11 @@ from leaselib import At, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._notifications.alerts import policy as alerts
+from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
+from leaselib.dashboard import dashboard
 from leaselib.testing import Simulation
+from tests.support.dashboard import allow_all, fetch
 from tests.support.runtime import WAIT_S, started
 from tests.support.waiting import until
 from tests.unit.notifications.alerts.alerts import look_for_unsent_alerts
@@ -567,3 +570,25 @@ def test_running_instance_sends_the_alert_of_one_that_has_stopped(store):
         look_for_unsent_alerts(new)
         until(lambda: len(tries) == 2, "the second try")
     assert tries == ["invoice failed (ZeroDivisionError)"] * 2
+
+
+@pytest.mark.parametrize("cancels", [False, True])
+def test_advice_on_a_hung_call_leads_to_its_restart_and_rerun(site, cancels):
+    pages = {}
+
+    @site.scheduler.every(days=1, max_runtime=10, max_attempts=1)
+    def newsletter(ctx):
+        app = dashboard(simulation.store, authorize=allow_all)
+        if cancels:
+            simulation.store.cancel("newsletter")
+        simulation.advance(seconds=50)
+        pages["job"] = fetch(app, "/job?name=newsletter").text
+        simulation.advance(minutes=3)
+        pages["run"] = fetch(app, f"/run?job=newsletter&slot={to_ms(ctx.slot)}").text
+
+    with site.simulate(instances=2) as simulation:
+        simulation.advance(days=1)
+    assert "to end the hung call" in pages["job"]
+    assert ("cancel the run first" in pages["job"]) is not cancels
+    assert "Restart its instance first" in pages["run"]
+    assert ("--missing`" in site.texts[-1]) is not cancels
