@@ -129,6 +129,7 @@ def test_confusing_a_unit_with_a_calendar_field_offers_both_schedules(scheduler,
         ("shop.jobs.deliver", "send_email"),
         ("send_sms", None),
         ("export_orders", None),
+        ("sync_orders_us", None),
     ],
 )
 def test_similar_handler_is_suggested_and_another_programs_is_not(scheduler, caplog, typed, meant):
@@ -137,6 +138,7 @@ def test_similar_handler_is_suggested_and_another_programs_is_not(scheduler, cap
         pass
 
     scheduler.handler("import_orders")(lambda: None)
+    scheduler.handler("sync_orders_eu")(lambda: None)
     assert scheduler.put_job("job", typed, LATER)
     assert scheduler.get_job("job").handler == typed
     suggestions = [message.rpartition("Did you mean ")[2] for message in caplog.messages]
