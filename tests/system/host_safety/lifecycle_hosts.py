@@ -87,6 +87,7 @@ HOSTS = {
         "uvicorn asgi:app --port {PORT} --workers 2 --timeout-worker-healthcheck 15",
         ALL_EVENTS,
         recycling=f"--limit-max-requests {REQUEST_LIMIT}",
+        postpones_recycling=True,
     ),
     "hypercorn": Host(
         "hypercorn",
