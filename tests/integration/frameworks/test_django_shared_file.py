@@ -93,6 +93,10 @@ def test_move_keeps_the_jobs_repeats_nothing_and_lets_a_loop_save_its_rows(proje
     assert "database is locked" in project.run("manage.py", "shell", "-c", SAVE_IN_ITERATOR, succeeds=False)
 
     hint = project.run("manage.py", "check")
+    for advice in (hint, pages.read("stores.md").partition("### Moving the store")[2].partition("\n## ")[0]):
+        assert all(
+            text in advice for text in (".gitignore", "backups", "the user who", "transaction_mode", "roll back")
+        )
     export, import_ = re.findall(r"`python (manage\.py leaselib .*?)`", hint)
     assert all(pages.example("stores.md", command, "shell") for command in (export, import_))
     project.run(*shlex.split(export))

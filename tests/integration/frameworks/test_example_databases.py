@@ -1,5 +1,7 @@
 """The example projects keep their SQLite databases usable beside jobs, beside each other, and through an upgrade."""
 
+import subprocess
+
 import pytest
 
 from tests.support.example_projects import DjangoExample, FlaskExample
@@ -89,3 +91,14 @@ def test_django_example_writes_beside_its_jobs_and_gets_no_notice(tmp_path, stor
 def test_schedules_app_upgrades_its_released_table(tmp_path):
     example = DjangoExample(tmp_path / "project")
     assert "Applying schedules.0002" in example.run("manage.py", "shell", "-c", RELEASED_TABLE)
+
+
+@pytest.mark.parametrize("kind", [DjangoExample, FlaskExample])
+def test_git_clean_keeps_the_database_and_the_store(tmp_path, kind):
+    example = kind(tmp_path / "project")
+    names = {"db.sqlite3", "db.sqlite3-wal", "jobs.db", "jobs.db-wal", "jobs.db-shm", "shop.sqlite3.jobs.db"}
+    for name in (*names, "scratch.txt"):
+        example.write(name, "")
+    for command in ("init", "add .gitignore", "clean --force -d"):
+        subprocess.run(["git", *command.split()], cwd=example.folder, check=True, capture_output=True)
+    assert {file.name for file in example.folder.iterdir()} == {*names, ".git", ".gitignore"}

@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -42,6 +43,28 @@ def test_version_with_the_wal_reset_bug_is_a_warning(version, level):
 )
 def test_access_by_other_users_is_reported(directory_mode, file_mode, level, command):
     finding = _diagnostics.check_permissions(Path("/my jobs/a.db"), directory_mode=directory_mode, file_mode=file_mode)
+    assert finding.level == level
+    assert command in finding.advice
+
+
+@pytest.mark.parametrize(
+    ("directory", "file", "level", "command"),
+    [
+        ((33, 0o755), (0, 0o600), WARNING, "`chown 33 '/my jobs/a.db'*`"),
+        ((33, 0o700), (0, 0o644), WARNING, "`chown 33 "),
+        ((33, 0o777), (0, 0o600), ERROR, "`chmod o-w "),
+        ((33, 0o755), (0, 0o660), OK, ""),
+        ((33, 0o755), (33, 0o600), OK, ""),
+        ((0, 0o755), (0, 0o600), OK, ""),
+        ((0, 0o1777), (33, 0o600), OK, ""),
+    ],
+)
+def test_roots_file_in_another_users_directory_is_reported(directory, file, level, command):
+    def status(owner, mode):
+        return SimpleNamespace(st_uid=owner, st_mode=mode)
+
+    path = Path("/my jobs/a.db")
+    finding = _diagnostics.check_access(path, directory_status=status(*directory), file_status=status(*file))
     assert finding.level == level
     assert command in finding.advice
 
