@@ -2,18 +2,20 @@
 
 import os
 import re
+import sys
 from contextlib import closing, contextmanager
 
 import pytest
 
 from leaselib import (
+    At,
     PostgresStore,
     open_store,
 )
 from leaselib.stores import default_actor
 from leaselib.stores.postgres._schema import grants_sql
 from tests.support import postgres_servers, redis_servers
-from tests.support.cli import HOSTILE_TEXT, assert_no_control_characters
+from tests.support.cli import HOSTILE_TEXT, TerminalInput, assert_no_control_characters
 
 
 def test_timed_pause_prints_local_and_utc_end(cli, db):
@@ -139,3 +141,42 @@ def test_read_only_user_can_monitor_and_gets_one_line_errors_for_actions(cli, se
             result = cli(*command_line.split(), default_url=reader_url)
             assert (result.code, result.out, result.err.count("\n")) == (1, "", 1)
             assert re.search("(?i)leaselib needs|grant", result.err)
+
+
+def test_cancel_of_a_slot_says_that_no_run_is_unfinished(cli, db):
+    db.add_run()
+    assert cli("cancel", db.url, "sync", "12:00").err.endswith("Unfinished slots: none\n")
+
+
+def test_purge_counts_only_live_leases_in_its_question(cli, db, monkeypatch):
+    db.add_run("sync", "running", ago=50, lease=20)
+    db.add_run("sync", "running", ago=40)
+    monkeypatch.setattr(sys, "stdin", TerminalInput("n\n"))
+    assert "Delete 2 unfinished runs (1 with a live lease)?" in cli("purge", db.url, "sync", "--force").err
+
+
+def test_reset_needs_no_confirmation_and_leaves_no_override(cli, db, monkeypatch):
+    db.add_instance("api-1", {"sync": "every 1 h"})
+    db.store.reschedule("sync", At("2040-01-01T00:00Z"))
+    monkeypatch.setattr(sys, "stdin", TerminalInput("n\n"))
+    change = cli("reschedule", db.url, "sync", "--reset", "--json").json()
+    assert (change["schedule"], change["next"], len(change["next_runs"])) == (None, None, 3)
+    assert "reschedule: reset" in cli("audit", db.url).out
+
+
+def test_preview_of_a_reset_to_an_unknown_or_ended_schedule(cli, db):
+    db.add_run("unknown")
+    db.add_instance("api-1", {"ended": "every 1 h until 2020-01-01T00:00:00Z"})
+    assert "to the schedule defined in code." in cli("reschedule", db.url, "unknown", "--reset", "--dry-run").out
+    assert "has no further slots" in cli("reschedule", db.url, "ended", "--reset", "--dry-run").out
+
+
+def test_one_off_that_keeps_its_future_time_is_not_said_to_be_due(cli, db):
+    db.store.put_job("mail:1", "mail", At("2040-01-01T00:00Z"))
+    assert cli("reschedule", db.url, "mail:1", "--at", "2040-01-01T00:00Z").out.startswith("Rescheduled mail:1")
+
+
+def test_audit_log_shows_a_dismissal_without_a_slot(cli, db):
+    db.add_run("sync", "failed")
+    assert cli("dismiss", db.url, "sync", "--all-failures").code == 0
+    assert cli("audit", db.url).out.split()[-3:] == ["sync", "(failures)", "dismiss"]

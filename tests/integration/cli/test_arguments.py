@@ -1,5 +1,6 @@
 """Help, argument parsing, usage errors and opening the store."""
 
+import importlib
 import re
 import sqlite3
 from contextlib import closing
@@ -9,6 +10,7 @@ import pytest
 import leaselib
 from leaselib._util.formatting import format_iso
 from leaselib.cli import COMMANDS, build_parser
+from leaselib.cli._commands import status
 from tests.support.cli import HOSTILE_TEXT, assert_no_control_characters
 from tests.support.ports import free_port
 
@@ -253,3 +255,32 @@ def test_name_that_starts_with_a_dash_works_with_the_default_url(cli, db, monkey
     monkeypatch.setenv("LEASELIB_URL", db.url)
     result = cli(*command, "--", "-x")
     assert (result.code, "-x" in result.out) == (0, True), result.err
+
+
+def test_help_works_without_docstrings(cli, monkeypatch):
+    monkeypatch.setattr(status, "__doc__", None)  # As with `python -OO`.
+    result = cli("status", "--help")
+    assert result.code == 0
+    assert "--json" in result.out
+
+
+def test_importing_the_main_module_runs_no_command(monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["leaselib", "--version"])
+    importlib.import_module("leaselib.__main__")
+    assert capsys.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["delete", "sync", "--dry-run"], "--dry-run requires --handler or --prefix"),
+        (["rerun", "--failed", "--dry-run"], "--dry-run needs --missing"),
+        (["rerun", "--missing", "--error", " "], "--error needs some text"),
+        (["resume", "--handler", "mail", "--bulk-only"], "--bulk-only does not apply"),
+        (["runs", "sync", "12:00", "--failed"], "either SLOT or --failed"),
+    ],
+)
+def test_option_that_would_be_ignored_is_refused(cli, db, arguments, message):
+    result = cli(*arguments, default_url=db.url)
+    assert result.code == 2
+    assert message in result.err

@@ -8,6 +8,7 @@ import pytest
 
 from leaselib._monitoring.store_clock import ClockReading
 from leaselib._util.clock import from_ms
+from leaselib.cli._commands import check
 from leaselib.cli._commands.check import check_clock, check_time_zones, check_write_latency
 from leaselib.stores._finding import ERROR, OK, WARNING
 
@@ -75,3 +76,17 @@ def test_clock_offset_thresholds(offset_s, uncertainty_s, level):
     finding = check_clock(ClockReading(now=from_ms(0), epoch="", offset_s=offset_s, uncertainty_s=uncertainty_s))
     assert finding.level == level
     assert bool(finding.advice) == (level != OK)
+
+
+def test_slow_store_gets_fewer_test_writes(cli, db, monkeypatch):
+    monkeypatch.setattr(check, "measure_s", lambda write: 0.75)
+    assert "(3 writes)" in cli("check", db.url).out
+
+
+def test_time_zone_file_without_a_version_is_passed_over(tmp_path, monkeypatch):
+    monkeypatch.setattr("zoneinfo.TZPATH", (str(tmp_path),))
+    (tmp_path / "Europe").mkdir()
+    (tmp_path / "Europe" / "Paris").touch()
+    (tmp_path / "tzdata.zi").write_text("# version unknown\n")
+    (tmp_path / "+VERSION").write_text("2024a\n")
+    assert check_time_zones().found == f"2024a, from {tmp_path}"

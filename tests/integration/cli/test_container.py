@@ -232,3 +232,10 @@ def test_forwarded_ctrl_c_counts_once(monkeypatch):
             now_ms += delay_ms
             signal.raise_signal(signal.SIGINT)
     assert calls == [300]
+
+
+def test_probe_responds_on_a_machine_without_ipv6(monkeypatch):
+    monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
+    port = free_port()
+    with liveness_probe(port, lambda: Health(started=True)):
+        assert probe(port) == (200, "ok\n")

@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from leaselib import Scheduler
+from leaselib.cli._commands import cron
+
 
 @pytest.fixture(autouse=True)
 def _in_tmp_path(tmp_path, monkeypatch):
@@ -89,6 +92,8 @@ def test_cron_usage_errors(cli, arguments, message):
         ("no_such.module:scheduler", "", 2, "Cannot find the module 'no_such.module'"),
         (":scheduler", "", 2, "Expected MODULE:NAME"),
         ("/srv/app.py", "", 2, "Expected MODULE:NAME"),
+        ("worker_program:my-jobs", "", 2, "Expected MODULE:NAME"),
+        ("worker_program:create()", "create = lambda: []", 2, "is a list, not a Scheduler"),
         ("worker_program", "import leaselib; jobs = leaselib.Scheduler('memory://')", 2, "Use worker_program:jobs."),
         ("worker_program:app", "app = {}", 2, "is a dict, not a Scheduler"),
         ("worker_program", "import no_such_dependency", 1, "No module named 'no_such_dependency'"),
@@ -100,3 +105,27 @@ def test_worker_errors(cli, target, source, code, message, default_url):
     result = cli("worker", target, default_url=default_url)
     assert result.code == code
     assert message in result.err
+
+
+def test_oversized_crontab_is_not_read_in_part(cli, monkeypatch):
+    monkeypatch.setattr(cron, "MAX_FILE_BYTES", 10)
+    Path("crontab").write_text("@daily true --with-an-argument")
+    result = cli("cron", "crontab", "--check", "--tz=UTC")
+    assert result.code == 2
+    assert "crontab is larger than 10 bytes" in result.err
+
+
+def test_check_shows_the_working_directory_if_there_is_no_home(cli, monkeypatch):
+    monkeypatch.setenv("HOME", "/no/such/folder")
+    Path("crontab").write_text("@daily true")
+    assert f"Runs in: {Path.cwd()}, with" in cli("cron", "crontab", "--check", "--tz=UTC").out
+
+
+def test_max_workers_is_lowered_to_what_the_open_files_allow(cli, monkeypatch):
+    monkeypatch.setattr("resource.getrlimit", lambda _: (76, 76))
+    monkeypatch.setattr("resource.setrlimit", lambda *_: None)
+    monkeypatch.setattr(Scheduler, "run_forever", lambda scheduler: None)
+    Path("crontab").write_text("@daily true")
+    for count, warns in (("2", False), ("3", True)):
+        result = cli("cron", "memory://", "crontab", "--tz=UTC", "--max-workers", count)
+        assert (result.code, "allows only 2 commands at once" in result.err) == (0, warns)

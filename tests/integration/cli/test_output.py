@@ -2,6 +2,7 @@
 
 import json
 import re
+import sys
 from unittest import mock
 
 import pytest
@@ -111,3 +112,13 @@ def test_wrap_fits_and_drops_only_spaces(text, width, indent):
         lines = _output.wrap(text, indent)
     assert max(map(display_width, lines)) <= max(width, indent + 2)
     assert "".join(lines).replace(" ", "") == escape(text).replace(" ", "")
+
+
+@pytest.mark.parametrize(
+    ("no_color", "term", "has_color"), [("", "xterm", True), ("1", "xterm", False), ("", "dumb", False)]
+)
+def test_environment_can_turn_colors_off(monkeypatch, capsys, no_color, term, has_color):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setenv("NO_COLOR", no_color)
+    monkeypatch.setenv("TERM", term)
+    assert _output.colorize("failed", _output.Color.RED) == ("\x1b[31mfailed\x1b[0m" if has_color else "failed")

@@ -6,8 +6,12 @@ from unittest import mock
 
 import pytest
 
+from leaselib import StoreError
 from leaselib._util.formatting import escape
+from leaselib.cli import _changes
 from leaselib.cli._commands.watch import fit_to_screen
+from leaselib.cli._parser import parse_arguments
+from leaselib.cli._store import read_selection
 from tests.support.cli import HOSTILE_TEXT
 
 
@@ -149,3 +153,54 @@ def test_short_terminal_cycles_through_pages(monkeypatch):
     assert pages[0] == pages[3] == ["JOB", "a", "", "page 1 of 3  now"]
     assert [page[1:3] for page in pages[1:3]] == [["b", " 1"], [" 2", "c"]]
     assert fit_to_screen(header, table[:2], 1, "now") == header + table[:2]
+
+
+def watch(db, *options):
+    return read_selection(db.store, parse_arguments(["watch", *options], db.url))
+
+
+def test_first_use_of_a_namespace_is_no_reset(db):
+    after = watch(db)
+    before = after._replace(clock=after.clock._replace(epoch=""))
+    assert list(_changes.snapshot_changes(db.store, before, after, 5)) == []
+
+
+@pytest.mark.parametrize("options", [["--limit", "1"], ["--failed"]])
+def test_history_of_a_job_that_enters_the_selection_is_no_news(db, options):
+    db.add_run("other", "failed")
+    for ago in (600, 500):
+        db.add_run("sync", ago=ago)
+    before = watch(db, *options)
+    db.add_run("sync", "failed", ago=400, error="no")
+    lines = _changes.snapshot_changes(db.store, before, watch(db), 5)
+    assert [line.rpartition("  ")[2] for line in lines] == [
+        "attempt 1 started on api-1: scheduled",
+        "failed after 1.0 s on api-1: no",
+    ]
+
+
+def test_all_runs_of_a_new_job_are_reported(db):
+    db.poll_changes()
+    for number in range(6):
+        db.add_run(ago=400 - number)
+    assert db.poll_changes().count("success after 1.0 s on api-1") == 6
+
+
+def test_outage_while_the_history_is_read_fails_the_poll(db):
+    before = watch(db)
+    db.add_run()
+    after = watch(db)
+    with mock.patch.object(db.store, "runs", side_effect=StoreError("down")), pytest.raises(StoreError, match="down"):
+        list(_changes.snapshot_changes(db.store, before, after, 5))
+
+
+def test_lasting_states_are_not_reported_again(db):
+    db.add_instance("gone", {}, seen_ago=600)
+    db.add_instance("app-1", {"sync": "every 5 min"})
+    db.add_run("held")
+    db.store.pause("held")
+    db.poll_changes()
+    db.add_run("sync", ago=3000)  # This changes the text about the overdue slots.
+    assert db.poll_changes() == ["attempt 1 started on api-1: scheduled", "success after 1.0 s on api-1"]
+    db.add_instance("gone", {})
+    assert db.poll_changes() == ["instance gone is up"]

@@ -157,3 +157,11 @@ def test_capped_count_is_shown_as_a_lower_bound(cli, db):
 def test_rerun_of_failures_warns_about_incremental_jobs(cli, db, flag):
     db.add_run("sync", "failed")
     assert "incremental" in cli("rerun", db.url, flag).err
+
+
+def test_status_suggests_a_repair_if_it_has_not_read_every_job_with_lost_slots(cli, db, monkeypatch):
+    for job in ("sync:1", "sync:2"):
+        lose_three_slots(db, job)
+    monkeypatch.setattr("leaselib._monitoring.listing.SAMPLE_LIMIT", 1)
+    monkeypatch.setattr("leaselib.cli._store.needing_rerun", lambda listing, jobs: [])  # Those that it read need none.
+    assert "--missing" in cli("status", db.url).row("lost")

@@ -179,6 +179,7 @@ def test_tz_gets_no_warning_if_the_schedule_has_a_time_zone_too():
         ("deploy [ -x a ] && a", "no program named 'deploy'"),
         ("node cd /srv; ls", "both a program and a user"),
         ("node tool --all", "both a program and a user"),
+        ("node server", None),
         ("node ./job.js", None),
         ("tool node", None),
         ("cd /srv && a", None),
@@ -325,3 +326,42 @@ def test_damaged_file_gives_jobs_or_errors_with_lines(start, length, inserted):
     crontab = parse(data[:start] + inserted + data[start + length :])
     assert all(1 <= line <= 14 and message for line, message in crontab.errors + crontab.warnings)
     assert all(job.run_arguments()["args"] for job in crontab.jobs)
+
+
+@pytest.mark.parametrize("name", ["HOME", "SHELL"])
+def test_empty_variable_gets_no_warning(name):
+    assert parse(f"{name}=").warnings == []
+
+
+def test_value_keeps_a_quote_that_does_not_enclose_it():
+    assert jobs("A='a' b\n@daily a")[0].variables == {"A": "'a' b"}
+
+
+@pytest.mark.parametrize(
+    ("comments", "line", "message"),
+    [
+        ("# leaselib: name=a\n# leaselib: name=b", 2, "already has the option 'name'"),
+        ("# leaselib: =a", 1, "Write each option as key=value"),
+    ],
+)
+def test_repeated_or_nameless_option_is_an_error(comments, line, message):
+    (error,) = parse(f"{comments}\n@daily a").errors
+    assert error.line == line
+    assert message in error.message
+
+
+def test_invalid_default_is_reported_on_the_line_of_the_job():
+    (error,) = parse_crontab(b"# comment\n@daily a", "UTC", {"lease": -1}).errors
+    assert error.line == 2
+    assert "lease" in error.message
+
+
+@POSIX_ONLY
+def test_missing_home_matters_only_to_a_command_that_uses_it():
+    assert [len(parse(f"HOME=\n@daily /bin/ls {folder}").warnings) for folder in ("/tmp", "$HOME")] == [0, 1]
+
+
+@POSIX_ONLY
+def test_missing_shell_is_not_taken_for_dash():
+    (warning,) = parse("SHELL=/no/such/dash\n@daily /bin/a &> /dev/null").warnings
+    assert "SHELL is not a program" in warning.message

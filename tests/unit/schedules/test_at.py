@@ -61,3 +61,8 @@ def test_time_without_a_zone_is_refused(when: Any) -> None:
 def test_invalid_time_is_refused(when: Any) -> None:
     with pytest.raises(ConfigurationError, match="must be a datetime"):
         At(when, tz="UTC")
+
+
+def test_count_stops_at_a_limit_of_zero() -> None:
+    schedule = At(WHEN)
+    assert schedule.count_ms(0, schedule.slot_ms, 0) == 0

@@ -185,3 +185,35 @@ def test_error_quotes_the_given_field(field: str, value: object, blames_numbers:
         Cron(**{field: value})
     assert str(raised.value).startswith(f"{field}={value!r} is invalid")
     assert ("Numbers are not accepted" in str(raised.value)) == blames_numbers
+
+
+def test_number_that_is_too_long_to_print_is_refused() -> None:
+    with pytest.raises(ConfigurationError, match="hour=a very large number is invalid"):
+        Cron(hour=10**5000)
+
+
+@pytest.mark.parametrize(
+    ("time", "local"),
+    [
+        ("2040-10-28T00:30+00:00", "2040-10-28T02:30:00 Europe/Paris"),
+        pytest.param("2040-10-28T01:30+00:00", None, id="second pass of a repeated hour"),
+        pytest.param("2039-06-01T00:30+00:00", None, id="before the first slot"),
+    ],
+)
+def test_local_time_that_identifies_a_slot(time: str, local: str | None) -> None:
+    schedule = Cron(minute="*/30", hour=2, year=2040, tz="Europe/Paris")
+    assert schedule.local(to_ms(datetime.fromisoformat(time))) == local
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("5 fortnights", "The unit 'fortnights' is unknown"),
+        ("0 6 1", "fields"),
+        pytest.param("1" * 201, "ron expression", id="too long for an interval"),
+        ("every 5 min from 9am", "Cannot read the stored schedule"),
+    ],
+)
+def test_typed_schedule_is_refused_as_what_it_resembles(text: str, message: str) -> None:
+    with pytest.raises(ConfigurationError, match=message):
+        parse_typed_schedule(text)

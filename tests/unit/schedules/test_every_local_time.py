@@ -90,3 +90,8 @@ def test_slots_end_before_the_year_9999(days: int) -> None:
 def test_start_zone_and_whole_days_are_required(arguments: dict[str, Any]) -> None:
     with pytest.raises(ConfigurationError, match="local_time=True requires start, tz and an interval of whole days"):
         Every(**arguments, local_time=True)
+
+
+def test_slots_in_utc_need_no_local_time() -> None:
+    schedule = Every(days=1, start="2040-01-02 09:00", tz="UTC", local_time=True)
+    assert schedule.local(to_ms(schedule.start)) is None

@@ -42,6 +42,11 @@ PARIS = "Europe/Paris"
         (Every(60, start="2030-01-01T00:00:30Z"), "every minute, from 2030-01-01 00:00:30 UTC"),
         (Cron("@hourly", end="2030-01-01T00:00Z"), "every hour, until 2030-01-01 00:00:00 UTC"),
         (Cron("15 */20 * * * *"), "every minute at :15 in minute 0, 20 and 40, every day, UTC"),
+        (Cron("5,20 * * * * *"), "every minute at :05 and :20, every day, UTC"),
+        (Cron("0 9 1-31 6 1"), "at 09:00, every day in June, UTC"),
+        (Cron("0 9 * * 1,3,5"), "at 09:00, on Mondays, Wednesdays and Fridays, UTC"),
+        (Cron(hour=9, week="1-10"), "at 09:00, every day, in ISO week 1 to 10, UTC"),
+        (Cron(hour=9, week="1,3,5-9"), "at 09:00, every day, in ISO week 1, 3 and 5 to 9, UTC"),
     ],
     ids=str,
 )

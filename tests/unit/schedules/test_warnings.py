@@ -9,7 +9,7 @@ import pytest
 import pytz
 
 from leaselib import At, ConfigurationError, Cron, Every, Schedule, Scheduler
-from leaselib.schedules import parse_schedule, schedule_warnings
+from leaselib.schedules import explain_schedule, parse_schedule, schedule_warnings
 
 PARIS = ZoneInfo("Europe/Paris")
 SKIPPED = datetime(2040, 3, 25, 2, 30, tzinfo=PARIS)
@@ -102,3 +102,33 @@ def test_calendar_option_of_an_interval_points_to_cron(option):
     for create in (Every, Scheduler("memory://").every):
         with pytest.raises(ConfigurationError, match=r"se cron\("):
             create(**{option: 1})
+
+
+def test_seconds_in_the_last_field_are_recognized_by_a_leading_star() -> None:
+    (warning,) = schedule_warnings(Cron("* * * * * 5"))
+    assert "Move the seconds to the front" in warning
+
+
+def test_two_day_fields_that_both_match_every_day_are_no_mistake() -> None:
+    assert schedule_warnings(Cron("0 9 1-31 * 0-6")) == []
+
+
+def test_custom_schedule_explains_itself_and_has_no_warnings() -> None:
+    class Never(Schedule):
+        def next_ms(self, after_ms: int) -> None:
+            return None
+
+        def latest_ms(self, at_ms: int) -> None:
+            return None
+
+        def count_ms(self, first_ms: int, last_ms: int, limit: int) -> int:
+            return 0
+
+        def describe(self) -> str:
+            return "never"
+
+    assert (explain_schedule(Never()), schedule_warnings(Never())) == ("never", [])
+
+
+def test_end_date_after_the_last_slot_leaves_nothing_out() -> None:
+    assert schedule_warnings(Cron(hour=9, year=2040, end="2041-01-01", tz=PARIS)) == []

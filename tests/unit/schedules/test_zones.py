@@ -83,3 +83,14 @@ def test_scheduler_zone_applies_to_schedules_without_their_own() -> None:
     scheduler.cron("@daily", tz="UTC", name="decorated in UTC")(print)
     scheduler.add(print, Cron("@daily", "UTC"), name="added in UTC")
     assert [str(job.schedule.tz) for job in scheduler.jobs.values()] == ["Asia/Tokyo", "Asia/Tokyo", "UTC", "UTC"]
+
+
+def test_nameless_system_zone_is_utc_only_without_a_zone_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    zone_file = tmp_path / "localtime"
+    monkeypatch.delenv("TZ", raising=False)
+    monkeypatch.setattr("tzlocal.get_localzone_name", lambda: None)
+    monkeypatch.setattr(_zones, "_SYSTEM_ZONE_FILE", str(zone_file))
+    assert str(Cron("@daily", "local").tz) == "UTC"
+    zone_file.touch()
+    with pytest.raises(ConfigurationError, match=f"time zone '{str(zone_file)[:20]}.* has no known name"):
+        Cron("@daily", "local")

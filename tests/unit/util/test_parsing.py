@@ -142,3 +142,13 @@ def test_store_methods_accept_text():
     assert status.paused.until.isoformat() == "2099-12-24T08:00:00+00:00"
     assert status.rescheduled.schedule == "every 90 min"
     assert store.cancel("report", "12:00:00Z") == []
+
+
+def test_three_decimals_are_not_read_as_a_whole_number():
+    with pytest.raises(ParseError, match="could be a thousands separator"):
+        parse_int("1000.000")
+
+
+def test_iso_duration_in_years_is_refused():
+    with pytest.raises(ParseError, match="years vary in length"):
+        parse_duration("P1Y2D")

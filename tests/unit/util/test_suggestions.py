@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import At, ConfigurationError, Cron, Every, Scheduler
+from leaselib._util.suggestions import Invocation, invoked_as, suggest_command
 from leaselib._util.timeparse import parse_time
 from leaselib.schedules._calendar import FIELDS
 from leaselib.schedules._typed import parse_interval
@@ -93,3 +94,12 @@ def test_advice_for_adding_a_paused_job_works() -> None:
     scheduler.every(minutes=5, name="report")(print)
     scheduler.pause("report")
     assert scheduler.jobs["report"].next_run_time is None
+
+
+@pytest.mark.parametrize(
+    ("job", "command"),
+    [("sync", "runs sync"), ("s3://bucket", "runs URL s3://bucket"), ("", "runs ''")],
+)
+def test_suggested_command_keeps_the_job_in_its_position(job: str, command: str) -> None:
+    with invoked_as(Invocation(needs_url=False)):
+        assert suggest_command("runs", job) == f"`leaselib {command}`"

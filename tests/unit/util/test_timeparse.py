@@ -163,3 +163,13 @@ def test_time_of_day_may_precede_the_date(form, day):
 def test_unclear_text_before_a_date_is_refused(text):
     with pytest.raises(ConfigurationError, match="Cannot parse"):
         parse_time(text, NOW)
+
+
+@pytest.mark.parametrize(("text", "microsecond"), [("2s", 0), ("1500ms", 750_000)])
+def test_relative_time_keeps_fractions_only_if_the_duration_has_them(text, microsecond):
+    assert parse_time(text, NOW.replace(microsecond=250_000)).microsecond == microsecond
+
+
+def test_weekday_alone_is_refused_with_the_cause():
+    with pytest.raises(ConfigurationError, match="A weekday needs a date"):
+        parse_time("Monday 9am", NOW)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._util.validation import MAX_NAME_LENGTH, check_name, clean_text, closest_name, suggest_name
+from leaselib._util.validation import MAX_NAME_LENGTH, check_choice, check_name, clean_text, closest_name, suggest_name
 from leaselib.errors import ConfigurationError
 
 
@@ -77,3 +77,12 @@ def test_suggestion_is_short_for_any_number_of_names():
     assert suggest_name("x" * 1_000_000, names).endswith(" and 99988 more.")
     assert len(suggest_name("typo", ["x" * 199 + chr(n) for n in range(1_000)])) < 400
     assert suggest_name(5, {}) == "There are none."
+
+
+def test_namespace_of_another_type_is_rejected():
+    with pytest.raises(ConfigurationError, match=r"namespace must be a str .* got 3"):
+        check_name("namespace", 3)
+
+
+def test_choice_ignores_case_and_quotes():
+    assert check_choice("overlap", ' "Allow" ', ("skip", "allow")) == "allow"

@@ -1,0 +1,24 @@
+"""Questions and progress reports."""
+
+import io
+import sys
+
+from leaselib.cli import _interaction
+
+
+def test_closed_input_declines_a_question(monkeypatch, capsys):
+    monkeypatch.setattr(sys, "stdin", None)
+    assert not _interaction.is_interactive()
+    assert not _interaction.confirm("Delete?")
+    assert capsys.readouterr().err == "Delete? [y/N] \n"
+
+
+def test_progress_on_a_terminal_is_shown_in_place_and_removed(monkeypatch):
+    terminal = io.StringIO()
+    terminal.isatty = lambda: True
+    monkeypatch.setattr(sys, "stderr", terminal)
+    monkeypatch.setattr(_interaction, "TERMINAL_INTERVAL_MS", 0)
+    with _interaction.Progress() as progress:
+        progress.show("one")
+        progress.show("two")
+    assert terminal.getvalue().split("\r\x1b[K") == ["", "one", "two", ""]
