@@ -41,7 +41,7 @@ def _short_month_warnings(schedule: Cron) -> list[str]:
     fields = schedule._fields
     if fields.last_day or fields.either_day:
         return []  # The last day or a weekday matches in every month.
-    if not fields.days or len(fields.months) == 1:
+    if len(fields.months) == 1:
         return []
     short = []
     for month in fields.months:
