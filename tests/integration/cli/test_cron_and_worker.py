@@ -3,10 +3,12 @@
 import re
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
-from leaselib import Scheduler
+from leaselib import Aborted, Scheduler
+from leaselib._crontab.reading import parse_crontab
 from leaselib.cli._commands import cron
 
 
@@ -129,3 +131,10 @@ def test_max_workers_is_lowered_to_what_the_open_files_allow(cli, monkeypatch):
     for count, warns in (("2", False), ("3", True)):
         result = cli("cron", "memory://", "crontab", "--tz=UTC", "--max-workers", count)
         assert (result.code, "allows only 2 commands at once" in result.err) == (0, warns)
+
+
+def test_cancelled_command_with_one_attempt_is_not_blamed_on_a_shutdown():
+    (job,) = parse_crontab(b"# leaselib: max_attempts=1\n@daily true", "UTC").jobs
+    ctx = mock.Mock(**{"run.side_effect": Aborted("cancelled by ann", "cancelled")})
+    with pytest.raises(Aborted, match="cancelled by ann"):
+        cron._handler(job)(ctx)

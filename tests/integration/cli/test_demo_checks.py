@@ -2,11 +2,13 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from leaselib._model.views import Attempt
 from leaselib._util.clock import from_ms
+from leaselib.cli._demo import scenario
 from leaselib.cli._demo.application import STEPS
 from leaselib.cli._demo.checks import HANDOVER, RUNNERS, TAKEOVER, TOLERANCE_S, Observations, evaluate
 
@@ -90,3 +92,33 @@ def test_bounds_allow_exactly_the_tolerance(excess_s, passes):
     )
     _, _, takeover, handover, _ = evaluate(observed)
     assert takeover.ok == handover.ok == passes
+
+
+@pytest.fixture
+def demo():
+    """Return a scenario whose instances are all up."""
+    demo = scenario.Scenario()
+    demo._processes = {runner: mock.Mock(**{"poll.return_value": None}) for runner in RUNNERS}
+    return demo
+
+
+def test_demo_ends_at_its_time_limit(demo, monkeypatch):
+    assert not demo._is_finished()
+    monkeypatch.setattr(scenario, "TIME_LIMIT_S", 0)
+    assert demo._is_finished()
+
+
+@pytest.mark.parametrize(
+    ("status", "log", "earlier", "signalled"),
+    [
+        pytest.param("running", LOG, [], ["app-1"], id="due"),
+        pytest.param("failed", LOG, [], [], id="the report has ended"),
+        pytest.param("running", LOG[1:], [], [], id="an instance is not up"),
+        pytest.param("running", LOG, ["app-1"], [], id="its runner is already dead"),
+    ],
+)
+def test_signal_waits_until_it_can_show_a_failover(demo, status, log, earlier, signalled):
+    report = SimpleNamespace(status=status, runner="app-1")
+    demo._observed = Observations(log=log, report=report, signalled_at=dict.fromkeys(earlier, at(0)))
+    demo._send_signal_if_due()
+    assert [runner for runner, process in demo._processes.items() if process.method_calls] == signalled

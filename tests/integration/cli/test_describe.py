@@ -9,6 +9,9 @@ from leaselib import At, MemoryStore, overview
 from leaselib._monitoring.views import JobDefinition, LostSlotsView
 from leaselib._util.clock import from_ms
 from leaselib.cli._describe import Condition, describe_conditions
+from leaselib.cli._parser import parse_arguments
+from leaselib.cli._status_report import format_jobs
+from leaselib.cli._store import read_selection
 
 NOW = from_ms(0)
 
@@ -68,3 +71,13 @@ def test_functions_are_named_only_if_they_differ(memory, other_function, text):
         JobDefinition("every 2 h", {}, ("b",), 1, NOW, NOW, function=other_function),
     )
     assert describe(memory, versions=versions)[Condition.DEFINITIONS_DIFFER] == f"job definitions differ: {text}"
+
+
+@pytest.mark.parametrize(
+    ("fields", "state"),
+    [({}, "waiting"), ({"finished": True}, "no runs"), ({"finished": True, "missed": True}, "missed")],
+)
+def test_state_of_a_stored_job_without_runs(memory, fields, state):
+    snapshot = read_selection(memory, parse_arguments(["status"], "memory://"))
+    _, row, *_ = format_jobs(snapshot._replace(jobs=[replace(snapshot.jobs[0], **fields)]))
+    assert f"  {state}  " in row

@@ -128,3 +128,8 @@ def test_forced_purge_deletes_malformed_records(cli, db):
     result = cli("purge", db.url, "sync", "--force", "--json")
     assert (result.code, result.json()["removed"]) == (0, 1)
     assert cli("status", db.url).code == 0
+
+
+def test_history_without_failures_says_so(cli, db):
+    db.add_run()
+    assert cli("runs", db.url, "sync", "--failed").out == "No failed runs recorded.\n"

@@ -12,6 +12,7 @@ from leaselib import (
     SQLiteStore,
     open_store,
 )
+from leaselib._operations.dead_runs import current_follower
 from tests.support.cli import TerminalInput
 from tests.support.cluster import CLUSTER_STORES
 from tests.support.fast_polling import override_timing
@@ -117,3 +118,17 @@ def test_moved_one_off_that_is_paused_is_said_to_wait(cli, db, monkeypatch):
     db.store.put_job("mail:1", "mail", At("2040-01-01T00:00Z"), paused=True)
     monkeypatch.setattr(sys, "stdin", TerminalInput("y\n"))
     assert cli("run", db.url, "mail:1").out == "Moved mail:1 to now. It starts as soon as it is resumed.\n"
+
+
+@pytest.mark.parametrize(("options", "follows"), [([], True), (["--detach"], False)])
+def test_detached_command_does_not_outwait_a_continued_run(cli, db, monkeypatch, options, follows):
+    run = db.store.get("sync", db.add_run())
+    followers = []
+
+    def run_now(*args, **options):
+        followers.append(current_follower.get(None))
+        return run
+
+    monkeypatch.setattr(SQLiteStore, "run_now", run_now)
+    assert cli("run", db.url, "sync", *options).code == 0
+    assert [follower is not None for follower in followers] == [follows]
