@@ -33,6 +33,8 @@ FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_m
         ("failures", job(failures=[M], removed=NOW), [], "removed"),
         ("failures", stored_job(text=ONE_OFF.describe(), due=8 * M, failures=[M]), [], "waiting"),
         ("failures", job(failures=[M], lost=[OLD_FAILURES, lost(7, 7)]), [1, 5, 6], None),
+        ("failures", job(failures=[9 * M], lost=[lost(4, 4, "failed")]), [4], None),
+        ("failures", job(run(NOW, "running"), failed=True, failures=[3 * M]), [], "running"),
         ("lost", job(), [], None),
         ("lost", job(lost=[OLD_FAILURES, lost(7, 7)]), [7], None),
         ("lost", job(lost=[lost(1, 3)], **registered(covers_missed=True)), [3], None),

@@ -12,8 +12,11 @@ import pytest
 import leaselib
 from leaselib import ConfigurationError, Event
 from leaselib._model.exception_text import capture_failure
-from leaselib._model.metadata import LOST_REASONS
+from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
+from leaselib._notifications.alerts import delivery as alert_delivery
+from leaselib._notifications.alerts.texts import Incident
 from leaselib._notifications.event_delivery import EventDelivery
+from leaselib._notifications.event_log import EventLog
 from leaselib._notifications.listeners import Listeners
 from leaselib._util import threads
 from leaselib._util.clock import from_ms
@@ -363,3 +366,80 @@ def test_logger_can_be_disabled_explicitly(monkeypatch):
 def test_all_modules_use_loggers_that_survive_dict_config():
     sources = Path(leaselib.__file__).parent.rglob("*.py")
     assert [path for path in sources if "_log = logging.getLogger(" in path.read_text("utf-8")] == []
+
+
+def test_alert_function_that_is_added_twice_is_called_once(listeners):
+    subjects = []
+
+    def alert(subject, text):
+        subjects.append(subject)
+
+    listeners.add_alert(alert)
+    listeners.add_alert(alert)
+    delivery = EventDelivery(listeners, MemoryStore())
+    delivery.alerts.put(Incident(event("failed")))
+    delivery.flush(10000)
+    assert subjects == ["report failed"]
+
+
+def test_alert_function_does_not_wait_for_its_own_thread(listeners):
+    returned = threading.Event()
+
+    def stop(subject, text):
+        delivery.flush(60000)
+        delivery.alerts.join(60)
+        returned.set()
+
+    listeners.add_alert(stop)
+    delivery = EventDelivery(listeners, MemoryStore())
+    delivery.alerts.put(Incident(event("failed")))
+    assert returned.wait(10)
+    delivery.flush(10000)
+
+
+def test_problems_that_overflow_the_queue_of_alerts_are_counted_in_a_warning(listeners, records, monkeypatch):
+    monkeypatch.setattr(alert_delivery, "QUEUE_SIZE", 1)
+    delivery = EventDelivery(listeners, MemoryStore())
+    with delivery._changed:  # This keeps the thread from taking any.
+        for _ in range(3):
+            delivery.alerts.put(Incident(event("failed")))
+    delivery.flush(10000)
+    assert [record.getMessage() for record in records] == [
+        "An on_problem function is too slow: 2 problems were only logged."
+    ]
+
+
+def test_flush_waits_beyond_its_timeout_for_the_extra_time(listeners):
+    delivered = []
+
+    def listener(event):
+        threading.Event().wait(0.05)  # It must outlast the timeout.
+        delivered.append(event.name)
+
+    listeners.add("success", listener)
+    delivery = EventDelivery(listeners, MemoryStore())
+    delivery.put(event())
+    delivery.flush(0, extra_ms=10000)
+    assert delivered == ["success"]
+
+
+@pytest.mark.parametrize(("error", "level"), [(None, logging.INFO), ("The zones differ.", logging.WARNING)])
+def test_repeated_local_time_is_a_warning_only_with_an_explanation(listeners, records, error, level):
+    emit(EventDelivery(listeners, MemoryStore()), event("skip", reason="repeated", error=error))
+    assert [record.levelno for record in records] == [level]
+
+
+def test_warning_says_when_the_count_of_lost_slots_is_a_lower_bound(listeners, records):
+    emit(EventDelivery(listeners, MemoryStore()), event("skip", reason="missed", count=MAX_SKIP_COUNT))
+    assert "These 1,000+ slots are lost" in records[0].getMessage()
+
+
+@pytest.mark.parametrize(("name", "has_last_resort"), [("success", True), ("failed", False)])
+def test_broken_log_filter_prints_nothing_that_the_last_resort_would_not(
+    records, monkeypatch, capsys, name, has_last_resort
+):
+    monkeypatch.setattr(logging.getLogger("leaselib.scheduler"), "filters", [lambda record: 1 / 0])
+    if not has_last_resort:
+        monkeypatch.setattr(logging, "lastResort", None)
+    EventLog().log(event(name), None, "each-slot")
+    assert (records, capsys.readouterr().err) == ([], "")

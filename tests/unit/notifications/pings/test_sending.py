@@ -19,8 +19,8 @@ from leaselib._config.ping_urls import PingURLs, ping_urls
 from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import ListEntries
 from leaselib._model.run_input import RunInput
-from leaselib._notifications.pings.request import TransientPingError, send_ping
-from leaselib._notifications.pings.sending import Pings, _retry_delay_s
+from leaselib._notifications.pings.request import RateLimitError, TransientPingError, send_ping
+from leaselib._notifications.pings.sending import Pings, _retry_delay_s, ends_without_runner
 from leaselib._runtime.settings import RuntimeSettings
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
@@ -281,6 +281,14 @@ def test_jobs_that_share_a_slug_cause_one_warning(monitor, caplog):
     assert caplog.text.count("share the slug") == caplog.text.count("Jobs 'a.b' and 'A b' share the slug 'a-b'") == 1
 
 
+def test_jobs_whose_slugs_differ_only_beyond_sentrys_limit_cause_a_warning(monitor, caplog):
+    pings = Pings()
+    for ending in "ab":
+        pings.put("success", "x" * 50 + ending, ping_urls(f"{monitor.url}/api/1/cron/{{job}}/key/"), 0)
+    pings.close(20000)
+    assert caplog.text.count("share the part of their slugs that Sentry keeps") == 1
+
+
 def test_redirect_is_followed(monitor, scheduler):
     monitor.responses["/1"] = ["/2"]
     run(scheduler, lambda ctx: None, ping={"success": f"{monitor.url}/1"})
@@ -481,3 +489,12 @@ def test_instance_that_closes_a_dead_run_of_a_stored_job_sends_the_failure_ping(
     with scheduler:
         monitor.expect("/check/fail")
     assert store.get("remind:42", slot).error == "max_attempts"
+
+
+@pytest.mark.parametrize(("handler", "is_pinged"), [("remind", True), (None, False)])
+def test_missed_slot_is_pinged_only_for_a_stored_job(handler, is_pinged):
+    assert ends_without_runner("skip", "missed", handler) == is_pinged
+
+
+def test_rate_limit_is_not_retried_if_retries_are_off():
+    assert _retry_delay_s(RateLimitError("HTTP 429"), 0, ()) is None

@@ -1,0 +1,199 @@
+"""One instance's alerts beside unusual entries, rivals and failures, on virtual time."""
+
+import pytest
+
+from leaselib import At, Event
+from leaselib._model.entries import EntryKind
+from leaselib._model.requests import ListEntries, PutEntry
+from leaselib._notifications.alerts.ledger import MAX_SENDING_MS, Alert, Ledger
+from leaselib._notifications.alerts.owners import Program
+from leaselib._notifications.alerts.policy import MAX_TOPICS, Alerts
+from leaselib._notifications.alerts.texts import Incident
+from leaselib._notifications.listeners import Listeners
+from tests.support.job_records import START
+from tests.support.scripted_records import ALWAYS, ScriptedStore, outage
+
+
+class Instance:
+    """An instance that has only the job `own`. Its alert function records each try."""
+
+    def __init__(self, records):
+        self.records = records
+        self.subjects = []
+        self.mail_is_down = False
+        listeners = Listeners()
+        listeners.add_alert(self.mail)
+        self.alerts = Alerts(listeners, records.store, records.wall_ms, records.wall_ms(), own_names=lambda: {"own"})
+
+    def mail(self, subject, text):
+        self.subjects.append(subject)
+        if self.mail_is_down:
+            raise ConnectionRefusedError
+
+    def emit(self, name, job="own", reason=None, **fields):
+        now = self.records.now
+        self.alerts.receive(Incident(Event(name, job, now, None, None, "web-1", now, reason, **fields)))
+
+    def wait(self, seconds):
+        end_ms = self.records.wall_ms() + seconds * 1000
+        for _ in range(100):
+            due_ms = self.alerts.due_ms()
+            if due_ms is None or due_ms > end_ms:
+                self.records.sleep((end_ms - self.records.wall_ms()) / 1000)
+                return
+            self.records.sleep(max(0, due_ms - self.records.wall_ms()) / 1000)
+            self.alerts.step()
+        pytest.fail("The alerts are in a busy loop.")
+
+    def fail_to_send(self, name):
+        """Leave an alert in the store, and return its key."""
+        self.mail_is_down = True
+        self.emit(name)
+        self.wait(0)
+        self.mail_is_down = False
+        self.subjects.clear()
+        (key,) = unsent(self.records)
+        return key
+
+
+@pytest.fixture
+def instance(scripted):
+    return Instance(scripted)
+
+
+def unsent(records):
+    return {entry.name: Alert.decode(entry.text) for entry in records.store.list_entries(EntryKind.UNSENT_ALERTS)}
+
+
+def ledger_of(records):
+    ledger = Ledger(records.store, records.wall_ms, records.wall_ms())
+    ledger.refresh()
+    return ledger
+
+
+def test_reservation_holds_only_its_own_alert_and_only_for_a_while(scripted):
+    assert ledger_of(scripted).reserve("one", None)
+    assert ledger_of(scripted).reserve("two", None)
+    assert not ledger_of(scripted).reserve("one", None)
+    scripted.sleep(MAX_SENDING_MS / 1000)
+    assert ledger_of(scripted).reserve("one", None)
+
+
+def test_alert_from_a_clock_that_was_ahead_silences_no_other(scripted):
+    scripted.set_time(5)
+    ledger_of(scripted).mark_sent(["key"], scripted.wall_ms())
+    scripted.set_time(1)
+    assert ledger_of(scripted).sent_times() == {}
+
+
+def test_alert_is_sent_without_asking_a_store_that_keeps_no_entries(scripted, instance, monkeypatch):
+    monkeypatch.setattr(ScriptedStore, "keeps_metadata", False)
+    scripted.crash("a")
+    scripted.store.sent.clear()
+    instance.alerts.resume()
+    assert instance.alerts.due_ms() is None
+    instance.emit("failed")
+    instance.wait(0)
+    assert (instance.subjects, scripted.store.sent) == (["own failed"], [])
+
+
+@pytest.mark.parametrize("fate", ["unreadable", "dropped"])
+def test_alert_is_not_left_to_the_owner_of_a_job_that_is_unreadable_or_dropped(scripted, fate):
+    scripted.register("job")
+    program, alert = Program(scripted.store, lambda: {"own"}), Alert("failed", "job", "", "", jobs=("job",))
+    assert program.leaves_to_another(alert, scripted.wall_ms())
+    if fate == "unreadable":
+        scripted.store.damage("job")
+    else:
+        scripted.sleep(60)
+        scripted.stop("a")
+        scripted.start("b", group="v2", related_groups=("v1",))
+    assert not program.leaves_to_another(alert, scripted.wall_ms())
+
+
+def test_transient_error_of_a_stored_job_is_not_watched_because_its_end_may_never_be_reported(instance):
+    instance.emit("store_error", "remind:1", "locked", handler="remind")
+    assert instance.alerts.due_ms() is None
+
+
+def test_alert_about_a_store_error_is_not_kept_for_a_retry(scripted, instance):
+    instance.mail_is_down = True
+    instance.emit("store_error", None, "permanent")
+    instance.wait(0)
+    instance.emit("store_ok", None)
+    assert (len(instance.subjects), instance.alerts.due_ms(), unsent(scripted)) == (1, None, {})
+
+
+def test_offer_to_another_program_gathers_further_jobs_without_being_extended(scripted, instance):
+    first_ms = scripted.wall_ms()
+    for name in ("remind:1", "remind:2"):
+        scripted.put(name, At(START))
+        instance.emit("overdue", name, handler="remind")
+        scripted.sleep(1)
+    (offer,) = unsent(scripted).values()
+    assert (offer.jobs, offer.since_ms) == (("remind:1", "remind:2"), first_ms)
+
+
+def test_alert_is_not_offered_if_one_about_the_same_handler_is_waiting_here(scripted, instance):
+    instance.emit("overdue", "remind:deleted", handler="remind")
+    scripted.put("remind:1", At(START))
+    instance.emit("overdue", "remind:1", handler="remind")
+    assert unsent(scripted) == {}
+
+
+@pytest.mark.parametrize("is_waiting_here", [False, True])
+def test_entry_whose_key_does_not_fit_its_alert_is_not_sent(scripted, instance, is_waiting_here):
+    key = instance.fail_to_send("failed")
+    ledger_of(scripted).save(key, Alert("future", "other", "A new kind of problem", "", since_ms=1))
+    sender = instance if is_waiting_here else Instance(scripted)
+    sender.alerts.resume()
+    sender.wait(5)
+    assert sender.subjects == []
+
+
+def test_alert_for_a_function_that_this_program_lacks_stays_in_the_store(scripted, instance):
+    key = instance.fail_to_send("failed")
+    ledger = ledger_of(scripted)
+    other_key = f"other {key.partition(' ')[2]}"
+    ledger.save(other_key, ledger.unsent[key])
+    ledger.delete(key)
+    sender = Instance(scripted)
+    sender.alerts.resume()
+    sender.wait(5)
+    assert (sender.subjects, list(unsent(scripted))) == ([], [other_key])
+
+
+def test_closing_instance_tries_only_once_to_save_an_alert(scripted, instance):
+    scripted.store.fail(ListEntries, outage(), times=ALWAYS)
+    instance.emit("failed")
+    instance.alerts.close()
+    instance.wait(0)
+    assert (instance.subjects, instance.alerts.due_ms()) == (["own failed"], None)
+
+
+def test_closing_instance_leaves_an_alert_that_a_rival_is_sending(scripted, instance):
+    key = Instance(scripted).fail_to_send("failed")
+    scripted.store.send_request(PutEntry(EntryKind.ALERTS, f"{key}/rival", "sending"))
+    instance.emit("failed")
+    instance.alerts.close()
+    instance.wait(0)
+    assert (instance.subjects, instance.alerts.due_ms()) == ([], None)
+
+
+def test_new_losses_are_held_back_after_too_many_alerts(instance):
+    for number in range(MAX_TOPICS + 1):
+        instance.emit("skip", f"job-{number}", "missed")
+        instance.wait(20)
+    assert len(instance.subjects) == MAX_TOPICS
+
+
+@pytest.mark.parametrize(("state", "subjects"), [("fine", 0), ("unreadable", 1), ("hung", 1)])
+def test_delayed_alert_is_dropped_only_if_its_job_is_known_to_be_fine(scripted, instance, state, subjects):
+    scripted.register("own")
+    instance.fail_to_send("lost")
+    if state == "unreadable":
+        scripted.store.damage("own")
+    elif state == "hung":
+        scripted.start("a", hung_calls=(("own", 0),))
+    instance.wait(60)
+    assert (len(instance.subjects), unsent(scripted)) == (subjects, {})

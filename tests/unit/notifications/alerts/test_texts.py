@@ -1,0 +1,37 @@
+"""Which events get an alert, and what it advises."""
+
+import pytest
+
+from leaselib import Event
+from leaselib._model.exception_text import capture_failure
+from leaselib._model.missing.ranges import NEEDS_NO_RERUN
+from leaselib._model.records import IMPORT_RUNNER
+from leaselib._notifications.alerts.texts import Incident, build_alert
+from tests.support.job_records import START
+from tests.support.job_states import M, run
+
+
+def alert_for(name, reason=None, *, error=None, failure=None, record=None):
+    event = Event(name, "job", START, 1, None, "web-1", START, reason, error=error)
+    return build_alert(Incident(event, failure, record), "program")
+
+
+@pytest.mark.parametrize(("error", "has_alert"), [(None, True), (NEEDS_NO_RERUN, False)])
+def test_lost_slot_that_needs_no_rerun_gets_no_alert(error, has_alert):
+    assert (alert_for("skip", "missed", error=error) is not None) == has_alert
+
+
+@pytest.mark.parametrize(
+    ("record", "has_alert"),
+    [(run(M), True), (run(M, reason="manual"), False), (run(M, reason="manual", runner=IMPORT_RUNNER), False)],
+)
+def test_ctrl_c_gets_an_alert_only_if_it_leaves_a_slot_undone(record, has_alert):
+    assert (alert_for("failed", failure=capture_failure(KeyboardInterrupt()), record=record) is not None) == has_alert
+
+
+def test_hang_of_a_job_with_unknown_options_warns_of_another_call():
+    assert "Another call will start" in alert_for("lost", "timeout", record=run(M, attempt=3)).advice
+
+
+def test_alert_about_a_lock_says_to_end_the_transaction():
+    assert alert_for("store_error", "locked").advice.startswith("End the transaction that holds the lock.")

@@ -1,0 +1,111 @@
+"""Exports and imports of unusual jobs, and on a store that fails."""
+
+import json
+
+import pytest
+
+from leaselib import At, StoreError
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, Pause
+from leaselib._model.records import ClaimRequest
+from leaselib._model.requests import GetRun
+from leaselib._operations.transfer import exporting, importing
+from leaselib._operations.transfer.codec import encode_line
+from leaselib._operations.transfer.exporting import ExportResult, export_lines, job_item
+from leaselib._operations.transfer.items import JobItem, RunItem
+from leaselib._operations.transfer.restoring import is_restored, plan_restore
+from leaselib._util.clock import to_ms
+from tests.support.job_records import HOUR, START
+from tests.support.job_states import NOW, M, job, lost, run
+from tests.support.scripted_records import malformed, outage
+from tests.support.transfer import export, load
+
+
+def line(name="job", slot=START):
+    return encode_line(JobItem(name, runs=(RunItem(to_ms(slot), "success"),))) + "\n"
+
+
+def test_unreadable_job_that_two_indexes_have_is_reported_once(scripted, monkeypatch):
+    monkeypatch.setattr(exporting, "JOBS_PER_QUERY", 1)
+    scripted.put("job", At(START))
+    scripted.update("job", expires=scripted.wall_ms())
+    scripted.store.damage("job")
+    result = ExportResult()
+    list(export_lines(scripted.store, result, 10))
+    assert result.errors.count == 1
+
+
+def test_outage_ends_an_export(scripted):
+    scripted.register("job")
+    scripted.update("job", failures=[M])
+    scripted.store.fail(GetRun, outage())
+    with pytest.raises(StoreError, match="is down"):
+        export(scripted.store)
+
+
+def test_job_in_code_without_any_state_is_not_exported(scripted):
+    scripted.register("job", "Custom()")
+    assert [json.loads(text)["type"] for text in export(scripted.store).splitlines()] == ["header", "end"]
+
+
+def test_queued_request_without_a_slot_is_not_exported_as_a_rerun():
+    assert job_item(job(**{"request:a": [QUEUED_DEADLINE_MS, None, None]}), NOW).reruns == ()
+
+
+def test_job_that_joined_files_repeat_is_imported_once(scripted):
+    result = load(scripted.store, line() * 2)
+    assert (result.imported, result.unchanged) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "message"),
+    [("read", "malformed"), ("claim", "malformed"), ("clock", "in the future"), ("rival", "the job is in use")],
+)
+def test_job_that_cannot_be_imported_is_reported_and_not_created(scripted, obstacle, message):
+    store = scripted.store
+    if obstacle == "read":
+        store.damage("job")
+    elif obstacle == "claim":
+        store.fail(ClaimRequest, malformed())
+    elif obstacle == "rival":
+        store.before(ClaimRequest, lambda _: scripted.update("job", version="1"))
+    slot = START + HOUR if obstacle == "clock" else START
+    bad = JobItem("job", runs=(RunItem(to_ms(slot), "success"),), code_due_ms=M)
+    result = load(store, f"{encode_line(bad)}\n{line('other')}")
+    (error,) = result.errors.messages
+    assert message in error
+    store.unreadable.clear()
+    assert (result.imported, scripted.metadata("job").get("due")) == (1, None)
+
+
+def test_import_that_leaves_out_too_many_jobs_does_not_remember_them(scripted, monkeypatch):
+    monkeypatch.setattr(importing, "MAX_REMEMBERED_LEFT_OUT", 0)
+    scripted.store.damage("bad")
+    text = line("bad") + line("good")
+    load(scripted.store, text)
+    again = load(scripted.store, text)
+    assert (again.earlier, again.unchanged) == (0, 1)
+
+
+def test_own_pause_that_has_ended_since_the_export_is_no_conflict():
+    exported = job_item(job(), NOW)
+    assert is_restored(exported._replace(own_pause=Pause(M, 0, "ann", "")), job(), NOW)
+    assert not is_restored(exported._replace(own_pause=Pause(None, 0, "ann", "")), job(), NOW)
+
+
+@pytest.mark.parametrize(("status", "restored"), [("success", True), ("unfinished", False)])
+def test_job_is_not_restored_while_the_store_lacks_an_older_unfinished_run(status, restored):
+    state = job(run(2 * M))
+    exported = job_item(state, NOW)
+    assert is_restored(exported._replace(runs=(RunItem(M, status), *exported.runs)), state, NOW) == restored
+
+
+def test_older_file_does_not_restore_a_failure_that_its_rerun_has_repaired():
+    runs = RunItem(M, "failed"), RunItem(2 * M, "failed"), RunItem(3 * M, "success", rerun_of_ms=M)
+    assert plan_restore(JobItem("job", runs=runs), job(), NOW).changes["failures"] == [2 * M]
+
+
+def test_older_file_does_not_restore_a_lost_slot_that_its_rerun_has_repaired(scripted):
+    ranges = tuple(job(lost=[lost(1, 1)]).facts.missing_ranges)
+    item = JobItem("job", runs=(RunItem(to_ms(START), "success", rerun_of_ms=M),), lost=ranges)
+    assert load(scripted.store, encode_line(item)).imported == 1
+    assert '"lost"' not in export(scripted.store)
