@@ -27,6 +27,7 @@ FORGETFUL = {
     "qualified class": JOB.replace("scheduler = Scheduler", "import leaselib; scheduler = leaselib.Scheduler"),
     "renamed class": JOB.replace("Scheduler,", "Scheduler as Jobs,").replace("Scheduler(", "Jobs("),
     "with a listener": JOB + "scheduler.on_problem(print)",
+    "with other attributes": JOB + "os.path.exists(__file__)",
     "interrupted while it sleeps": JOB + "raise KeyboardInterrupt",
 }
 DELIBERATE = {

@@ -7,6 +7,7 @@ import flask
 import pytest
 
 from leaselib import At, Scheduler
+from leaselib._hosts.isolation import call_isolated
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.support.runtime import RARELY, EventRecorder
@@ -132,3 +133,29 @@ def test_django_forgets_language_and_zone_but_reuses_its_clients(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", DJANGO_PROGRAM)
     assert project.run("program.py").splitlines() == [*["en-us UTC"] * 3, "2 clients"]
+
+
+def test_context_that_cannot_be_popped_is_tried_once(caplog):
+    context = flask.Flask(__name__).app_context()
+    context.pop = lambda error: 1 / 0
+    call_isolated(context.push)
+    assert caplog.text.count("Could not tear down") == 1
+
+
+@pytest.mark.parametrize(("missing", "is_torn_down"), [(["app_ctx"], True), (["app_ctx", "_cv_app"], False)])
+def test_context_is_found_under_either_name_or_costs_a_warning(fake_host, monkeypatch, caplog, missing, is_torn_down):
+    app, teardowns = flask.Flask(__name__), []
+    app.teardown_appcontext(teardowns.append)
+    for name in missing:
+        monkeypatch.delattr(flask.globals, name)
+    call_isolated(app.app_context().push)
+    assert bool(teardowns) is is_torn_down
+    assert ("With this version of Flask" in caplog.text) is not is_torn_down
+
+
+@pytest.mark.parametrize("module", ["flask", "django.db"])
+def test_framework_that_is_still_being_imported_causes_no_warning(fake_host, caplog, module):
+    fake_host.load(module)
+    calls = []
+    call_isolated(calls.append, "called")
+    assert (calls, caplog.messages) == (["called"], [])

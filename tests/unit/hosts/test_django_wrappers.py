@@ -1,0 +1,73 @@
+"""Unusual ways to wrap a connection. `integration/frameworks/test_django_state.py` has the usual ones, in Django."""
+
+import threading
+from functools import partial
+
+import pytest
+
+from leaselib._hosts import django_wrappers
+from leaselib._hosts.django_wrappers import initialize_again, watch_new_connections
+from tests.support.fake_hosts import in_thread
+
+
+class Connection:
+    def __init__(self, settings, alias):
+        self.settings_dict, self.alias, self.execute_wrappers = settings, alias, []
+
+    def connect(self, *wrappers):
+        """Connect, and let the receivers of `connection_created` install these wrappers."""
+        self.execute_wrappers.extend(wrappers)
+
+
+class Connections:
+    def create_connection(self, alias):
+        return Connection({}, alias)
+
+
+def trace():
+    pass
+
+
+def count():
+    pass
+
+
+@pytest.fixture
+def connections(monkeypatch):
+    monkeypatch.setattr(django_wrappers, "_this_thread", threading.local())
+    connections = Connections()
+    watch_new_connections(connections)
+    return connections
+
+
+def test_partial_wrappers_are_told_apart_by_their_functions(connections):
+    connection = connections.create_connection("default")
+    connection.connect(partial(trace), partial(count))
+    initialize_again(connection)
+    connection.connect(partial(count))
+    assert [wrapper.func for wrapper in connection.execute_wrappers] == [trace, count]
+
+
+def test_reconnect_within_a_call_does_not_repeat_a_wrapper(connections):
+    connection = connections.create_connection("default")
+    connection.connect(trace)
+    connection.connect()
+    assert connection.execute_wrappers == [trace]
+
+
+def test_connections_of_the_applications_threads_are_left_alone(connections):
+    assert vars(in_thread(connections.create_connection, "default")) == vars(Connection({}, "default"))
+
+
+def test_package_that_wraps_our_hook_stays_in_place_and_its_connections_are_watched_once(connections):
+    ours, created = connections.create_connection, []
+
+    def create_and_record(alias):
+        connection = ours(alias)
+        created.append(dict(vars(connection)))
+        return connection
+
+    connections.create_connection = create_and_record
+    in_thread(watch_new_connections, connections)
+    connection = connections.create_connection("default")
+    assert created == [vars(connection)]

@@ -1,0 +1,68 @@
+"""Recognition of uWSGI's master, and the hooks that leaselib shares with the application."""
+
+import os
+from functools import partial
+
+import pytest
+
+from leaselib._hosts import uwsgi
+from leaselib._hosts.stack import main_stack
+from leaselib._process import role, starting
+
+
+@pytest.mark.parametrize("missing", [None, "worker_id", "masterpid"])
+@pytest.mark.parametrize(
+    ("process", "worker_id", "mule_id"), [("master", 0, 0), ("worker", 1, 0), ("mule", 0, 1)], ids=str
+)
+def test_master_is_recognized_with_either_function(fake_host, caplog, process, worker_id, mule_id, missing):
+    api = fake_host.load(
+        "uwsgi",
+        worker_id=lambda: worker_id,
+        mule_id=lambda: mule_id,
+        masterpid=os.getpid if process == "master" else os.getppid,
+    )
+    vars(api).pop(missing, None)
+    assert role.is_master() is (process == "master")
+    assert missing or not caplog.messages
+
+
+def test_stacks_of_other_threads_are_not_read(fake_host):
+    assert list(main_stack())
+    fake_host.load("uwsgi", worker_id=int)
+    assert not list(main_stack())
+
+
+@pytest.mark.parametrize(("options", "is_reported"), [({"gevent": b"100"}, True), ({}, False)])
+def test_gevent_loop_is_reported(fake_host, caplog, options, is_reported):
+    fake_host.load("uwsgi", worker_id=int, opt=options)
+    starting.report_unsuitable_server()
+    assert ("--gevent" in caplog.text) is is_reported
+
+
+@pytest.mark.parametrize(
+    ("has_hook", "has_decorator", "expected"),
+    [(True, True, ["theirs", "ours"]), (False, False, ["ours"]), (False, True, ["decorated", "ours"])],
+)
+def test_fork_calls_the_applications_hook_and_ours(fake_host, has_hook, has_decorator, expected):
+    calls, decorated = [], []
+    api = fake_host.load("uwsgi", worker_id=int, post_fork_hook=partial(calls.append, "theirs") if has_hook else None)
+    fake_host.load("uwsgidecorators", postfork=decorated.append if has_decorator else None)
+    uwsgi.after_uwsgi_fork(partial(calls.append, "ours"))
+    for function in decorated:
+        calls.append("decorated")
+        function()
+    if api.post_fork_hook:
+        api.post_fork_hook()
+    assert calls == expected
+
+
+@pytest.mark.parametrize(("has_hook", "expected"), [(True, ["theirs", "ours"]), (False, ["ours"])])
+def test_exit_without_teardown_calls_the_applications_hook_and_ours_once(fake_host, has_hook, expected):
+    calls = []
+    api = fake_host.load("uwsgi", worker_id=int, opt={"skip-atexit-teardown": True})
+    if has_hook:
+        api.atexit = partial(calls.append, "theirs")
+    for _ in range(2):
+        uwsgi.at_uwsgi_exit(partial(calls.append, "ours"))
+    api.atexit()
+    assert calls == expected

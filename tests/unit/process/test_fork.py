@@ -1,0 +1,60 @@
+"""What a process does after a fork: as the parent, and as a child whose own code has ended."""
+
+import os
+import threading
+from unittest import mock
+
+import pytest
+
+from leaselib._process import fork, fork_guard, registry, role
+from tests.support.fake_hosts import call_through, class_of
+
+ForeignThread = class_of("threading", threading.Thread, name="_DummyThread")
+
+
+@pytest.fixture
+def exits(fake_host, monkeypatch):
+    """The statuses with which the process would have exited."""
+    statuses = []
+    monkeypatch.setattr(os, "_exit", statuses.append)
+    return statuses
+
+
+@pytest.mark.parametrize(("has_foreign_thread", "statuses"), [(False, [0]), (True, [])])
+def test_child_of_a_thread_exits_once_it_has_joined_all_threads(exits, monkeypatch, has_foreign_thread, statuses):
+    running = [threading.Thread(), *[ForeignThread(daemon=True)] * has_foreign_thread]
+    running[0].join = lambda: running.pop(0)
+    monkeypatch.setattr(fork, "was_forked_from_thread", lambda: True)
+    monkeypatch.setattr(fork, "application_threads", running.copy)
+    fork.exit_after_application_threads()
+    assert (exits, len(running)) == (statuses, has_foreign_thread)
+
+
+@pytest.mark.parametrize("status", [1, 3])
+def test_child_logs_an_exception_but_not_a_request_to_exit(exits, caplog, status):
+    fork.exit_child(status, "Traceback")
+    assert exits == [status]
+    assert ("Traceback" in caplog.text) is (status == 1)
+
+
+@pytest.mark.parametrize(
+    ("package", "is_started", "is_master", "warns"),
+    [
+        ("tornado", True, True, False),
+        ("celery", True, False, True),
+        ("celery", False, False, False),
+        ("shop", True, False, False),
+    ],
+)
+def test_server_leaves_jobs_to_its_workers_and_celery_gets_a_warning(
+    fake_host, monkeypatch, caplog, package, is_started, is_master, warns
+):
+    monkeypatch.setattr(role, "_master_pid", None)
+    monkeypatch.setattr(fork_guard, "_has_run_handlers", set())
+    monkeypatch.setattr(fork_guard, "_has_warned", set())
+    scheduler = mock.Mock(**{"_internals.is_started.return_value": is_started})
+    registry.schedulers.add(scheduler)
+    call_through(f"{package}:fork", fork_guard.after_fork_in_parent)
+    assert role.is_master() is role.has_forked_workers() is is_master
+    assert scheduler._internals.process_launcher.leave_jobs_to_workers.called is is_master
+    assert ("also forks child processes" in caplog.text) is warns
