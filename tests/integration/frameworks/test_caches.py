@@ -100,3 +100,27 @@ def test_flask_warns_exactly_if_clearing_is_harmful(caplog, redis_store, by_url,
     with cache._write_client:
         cache.clear()
     assert (store.get_job("renewal") is None) is harmful
+
+
+def test_store_is_not_compared_if_the_redis_backend_is_not_loaded(fake_host):
+    fake_host.unload("leaselib.stores.redis")
+    assert not shares_redis_database(open_store("memory://"), "redis://redis.invalid")
+
+
+@pytest.mark.parametrize(
+    ("config", "warns"),
+    [
+        ({}, True),
+        ({"CACHE_KEY_PREFIX": "lease"}, True),
+        ({"CACHE_KEY_PREFIX": "shop"}, False),
+        ({"CACHE_TYPE": "SimpleCache"}, False),
+        ({"CACHE_REDIS_DB": 2}, False),
+        ({"CACHE_REDIS_URL": "redis://other.invalid/1"}, False),
+    ],
+)
+def test_flask_compares_the_type_prefix_and_location_of_its_cache(caplog, config, warns):
+    app = Flask("shop")
+    app.config.update(LEASELIB_URL="redis://redis.invalid/1", CACHE_TYPE="RedisCache", CACHE_KEY_PREFIX="")
+    app.config.update({"CACHE_REDIS_HOST": "redis.invalid", "CACHE_REDIS_DB": 1, **config})
+    Jobs().init_app(app, start=False)
+    assert ("cache.clear()" in caplog.text) is warns

@@ -238,3 +238,43 @@ def test_worker_prints_each_record_once_if_only_a_named_logger_has_a_console(
 def test_child_of_ctx_call_does_not_report_that_it_runs_no_jobs(project):
     project.write("program.py", CALL_THAT_STARTS_A_SCHEDULER)
     assert project.run("program.py") == "success\n"
+
+
+def test_logger_that_does_not_propagate_is_left_alone(log_in_worker, monkeypatch):
+    monkeypatch.setattr(logging.getLogger("leaselib"), "propagate", False)
+    assert "ours success" not in log_in_worker(logging.StreamHandler())
+    assert not logging.getLogger("leaselib").propagate
+
+
+def test_level_of_a_named_logger_decides_what_the_projects_handlers_receive(log_in_worker, caplog):
+    caplog.set_level(logging.INFO, "leaselib.scheduler")
+    mailbox = logging.handlers.BufferingHandler(10)
+    log_in_worker(mailbox)
+    assert [record.msg for record in mailbox.buffer] == ["success", "failed"]
+
+
+def test_queue_for_errors_is_not_taken_for_the_console(log_in_worker):
+    queue = logging.handlers.QueueHandler(SimpleNamespace(put_nowait=id))
+    queue.setLevel(logging.ERROR)
+    assert log_in_worker(queue) == ["ours success", "ours failed"]
+
+
+def test_projects_console_prints_the_records_below_the_workers_level(monkeypatch, caplog, capsys):
+    with monkeypatch.context() as patch, caplog.at_level(logging.DEBUG):
+        patch.setattr(logging.root, "handlers", [logging.StreamHandler()])
+        with worker_log(logging.INFO):
+            logging.getLogger("leaselib.scheduler").debug("claimed")
+    assert capsys.readouterr().err == "claimed\n"
+
+
+def test_worker_prints_if_a_named_loggers_console_is_only_for_debugging(monkeypatch, caplog, capsys):
+    django_log = pytest.importorskip("django.utils.log")
+    monkeypatch.setitem(vars(django_log), "settings", SimpleNamespace(DEBUG=False))
+    console = logging.StreamHandler()
+    console.addFilter(django_log.RequireDebugTrue())
+    with monkeypatch.context() as patch, caplog.at_level(logging.WARNING):
+        patch.setattr(logging.root, "handlers", [])
+        patch.setattr(logging.getLogger("shop"), "handlers", [console])
+        with worker_log(logging.INFO):
+            logging.getLogger("shop").error("sold out")
+    assert capsys.readouterr().err.count("sold out") == 1

@@ -178,3 +178,22 @@ def test_broken_exception_class_is_not_replaced(exporter, method):
     if event.attributes["exception.stacktrace"] == "Exception occurred on stacktrace formatting":
         pytest.skip("This old OpenTelemetry SDK replaces a traceback that it cannot format.")
     assert "in work" in event.attributes["exception.stacktrace"]
+
+
+@pytest.mark.parametrize(("is_final", "outcome"), [(False, "interrupted"), (True, "failed")])
+def test_handlers_own_exception_during_a_stop_is_recorded(exporter, is_final, outcome):
+    scheduler, started = Scheduler("memory://", around=span, catch_up=0), threading.Event()
+
+    def work(ctx):
+        ctx._handle.errors_are_final = is_final  # As for a crontab's command that has a single attempt.
+        started.set()
+        ctx.signal.wait(60)
+        raise StockError
+
+    scheduler.add(work, RARELY)
+    with scheduler:
+        scheduler.run_now("work")
+        assert started.wait(20)
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert attempt.attributes["leaselib.outcome"] == outcome
+    assert attempt.attributes["error.type"].endswith("StockError")

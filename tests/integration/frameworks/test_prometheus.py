@@ -28,6 +28,7 @@ from leaselib import (
 )
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
+from leaselib.integrations import _event_metrics
 from leaselib.integrations.flask import Jobs
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import Simulation
@@ -519,3 +520,61 @@ def test_alerts_fire_and_resolve():
     command = [require_program("promtool"), "test", "rules", Path(__file__).with_name("prometheus_alerts_test.yml")]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+def test_series_of_a_removed_job_stay_in_multiprocess_mode(scheduler, registry, monkeypatch, tmp_path):
+    scheduler.every(days=1, name="sync")(lambda: None)
+    observe(scheduler, registry, read_store=False)
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
+    scheduler.remove("sync")
+    assert "leaselib_runs_total sync success" in scrape(registry)
+
+
+def test_series_of_removed_jobs_are_dropped_although_nothing_scrapes(registry, monkeypatch):
+    monkeypatch.setattr(_event_metrics, "_MIN_LABELS_TO_PRUNE", 2)
+    scheduler = Scheduler(MemoryStore(), catch_up=0)
+    metrics = _event_metrics.EventMetrics(scheduler, registry)
+    with Simulation(scheduler):
+        for name in "abcde":
+            scheduler.every(days=9000, name=name)(lambda: None)
+            scheduler.run_now(name)
+            scheduler.remove(name)
+    assert 0 < len(metrics._series) <= 2
+
+
+@pytest.mark.parametrize("late_s", [10, 1800])
+def test_due_stored_job_is_not_overdue_within_its_allowance(late_s):
+    records = Records()
+    records.start("a", handlers=("remind",))
+    records.put("due", At(START + HOUR))
+    records.update("due", overdue_after=3_600_000)
+    records.set_time(1, second=late_s)
+    metrics = scrape_store(records.store)
+    assert [metrics[f"leaselib_handler_{gauge}_jobs remind"] for gauge in ("due", "overdue")] == [1, 0]
+
+
+def test_job_that_became_a_stored_one_during_the_scrape_has_no_series_of_its_own():
+    records = Records()
+    records.put("due", At(START + HOUR))
+    records.store.pause("due")
+    with mock.patch.object(records.store, "indexed_jobs", return_value=["due"]):
+        metrics = scrape_store(records.store)
+    assert metrics["leaselib_store_up"] == 1
+    assert "leaselib_job_paused due" not in metrics
+
+
+def test_job_without_a_definition_or_run_has_series_only_while_it_is_paused():
+    records = Records()
+    for job in ("idle", "paused"):
+        records.update(job, since=records.wall_ms())
+    records.store.pause("paused")
+    assert {key.partition(" ")[2] for key in scrape_store(records.store)} == {"", "paused"}
+
+
+def test_job_with_a_custom_schedule_has_no_deadline():
+    records = Records()
+    records.start("a")
+    records.register("tides", "at high tide")
+    metrics = scrape_store(records.store)
+    assert metrics["leaselib_job_overdue tides"] == 0
+    assert f"{DEADLINE} tides" not in metrics

@@ -4,6 +4,7 @@ import logging
 
 import pytest
 
+from leaselib._hosts import alembic
 from leaselib._hosts.alembic import POSTGRES_TABLES, protect_tables
 
 
@@ -37,3 +38,12 @@ def test_migration_drops_only_the_applications_tables(caplog, schema, tables, dr
         *(("remove_table", name) for name in dropped),
     ]
     assert ("Keeping leaselib's tables" in caplog.text) is (len(dropped) < len(tables))
+
+
+@pytest.mark.parametrize(("names", "warns"), [({}, False), ({"renderers": None}, True)])
+def test_alembic_without_comparators_costs_a_warning_once_it_is_loaded(fake_host, monkeypatch, caplog, names, warns):
+    monkeypatch.setattr(alembic, "_register", alembic._register.__wrapped__)  # It is cached for the whole process.
+    fake_host.load("alembic", util=None)
+    fake_host.load("alembic.autogenerate", **names)
+    protect_tables()
+    assert ("With this version of Alembic" in caplog.text) is warns

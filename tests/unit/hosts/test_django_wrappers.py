@@ -11,12 +11,18 @@ from tests.support.fake_hosts import in_thread
 
 
 class Connection:
+    tenant = "public"
+
     def __init__(self, settings, alias):
         self.settings_dict, self.alias, self.execute_wrappers = settings, alias, []
 
-    def connect(self, *wrappers):
-        """Connect, and let the receivers of `connection_created` install these wrappers."""
+    def connect(self, *wrappers, **attributes):
+        """Connect, and let the receivers of `connection_created` install these wrappers and attributes."""
         self.execute_wrappers.extend(wrappers)
+        vars(self).update(attributes)
+
+    def cursor(self):
+        pass
 
 
 class Connections:
@@ -71,3 +77,28 @@ def test_package_that_wraps_our_hook_stays_in_place_and_its_connections_are_watc
     in_thread(watch_new_connections, connections)
     connection = connections.create_connection("default")
     assert created == [vars(connection)]
+
+
+def test_first_connect_passes_on_a_method_that_it_replaces_again_but_no_tenant(connections):
+    connection = connections.create_connection("default")
+    connection.cursor = count
+    connection.connect(cursor=trace, tenant="customer")
+    initialize_again(connection)
+    connection.connect()
+    assert (connection.cursor, connection.tenant) == (trace, "public")
+
+
+def test_connect_may_remove_an_earlier_wrapper(connections):
+    connection = connections.create_connection("default")
+    connection.execute_wrappers.append(count)
+    connection.connect(execute_wrappers=[trace])
+    initialize_again(connection)
+    connection.connect()
+    assert connection.execute_wrappers == [trace]
+
+
+def test_connection_that_was_not_watched_is_still_reset():
+    connection = Connection({}, "default")
+    connection.connect(trace, tenant="customer")
+    initialize_again(connection)
+    assert vars(connection) == vars(Connection({}, "default"))

@@ -1,0 +1,420 @@
+"""Tests that need a configured Django. `test_django_units.py` copies this file, and runs it in a process of its own."""
+
+import asyncio
+import contextvars
+import io
+import os
+import sqlite3
+import sys
+import threading
+from contextlib import closing, nullcontext
+from importlib import import_module
+from unittest import mock
+from urllib.parse import parse_qsl
+
+import django
+import pytest
+from asgiref.sync import SyncToAsync, sync_to_async
+from django.conf import settings
+from django.core.cache import caches
+from django.core.cache.backends.locmem import LocMemCache
+from django.core.cache.backends.redis import RedisCache, RedisCacheClient
+from django.core.exceptions import ImproperlyConfigured
+from django.core.handlers.wsgi import WSGIHandler
+from django.core.management import CommandError, call_command
+from django.db import connection, transaction
+from django.test import RequestFactory, TestCase
+from django.test.client import ClientHandler
+from django.test.utils import setup_test_environment, teardown_test_environment
+
+from leaselib import At, ConfigurationError, MemoryStore, StoreError
+from leaselib._hosts import internals
+from leaselib._hosts.isolation import call_isolated, close_connections
+from leaselib._model.requests import UpdateJobMetadata
+from tests.support.fake_hosts import class_of
+
+SQLITE = "django.db.backends.sqlite3"
+LATER = At("2100-01-01T00:00Z")
+
+settings.configure(
+    ALLOWED_HOSTS=["testserver"],
+    DATABASES={"default": {"ENGINE": SQLITE, "NAME": "shop.db"}},
+    INSTALLED_APPS=["leaselib.integrations.django"],
+    LEASELIB={"URL": "memory://"},
+)
+django.setup()
+
+from leaselib.integrations.django import _checks, _scheduler, _settings, _test_store, apps  # noqa: E402
+from leaselib.integrations.django.dashboard import dashboard  # noqa: E402
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_warnings(monkeypatch):
+    monkeypatch.setattr(internals, "_reported", set())
+
+
+@pytest.fixture
+def configure(monkeypatch, tmp_path):
+    """A function that changes settings, and returns the scheduler of a project that has them."""
+    command = import_module("leaselib.integrations.django.management.commands.leaselib")
+    monkeypatch.chdir(tmp_path)
+
+    def configure(**changes):
+        for name, value in changes.items():
+            monkeypatch.setattr(settings, name, value)
+        scheduler = _scheduler.ProjectScheduler(_settings.read_project_settings())
+        for module in (_checks, apps, command):
+            monkeypatch.setattr(module, "project_scheduler", scheduler)
+        monkeypatch.setattr(apps, "scheduler", scheduler)
+        return scheduler
+
+    return configure
+
+
+@pytest.fixture
+def in_django_test():
+    setup_test_environment()
+    yield
+    teardown_test_environment()
+
+
+# Settings
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("memory://", "must be a dict, got a str"),
+        ({"TIME_ZONE": "UTC", "TZ": "UTC"}, "both TIME_ZONE and TZ"),
+        ({"URL": "memory://", "DATABASE": "default"}, "both URL and DATABASE"),
+        ({"URL": "memory://", "NAMESPACE": "shop"}, "requires DATABASE"),
+    ],
+)
+def test_contradictory_setting_is_refused_at_once(configure, setting, message):
+    with pytest.raises(ImproperlyConfigured, match=message):
+        configure(LEASELIB=setting)
+
+
+@pytest.mark.parametrize(
+    ("alias", "database", "message"),
+    [
+        (None, {}, "no store URL"),
+        (["default"], {}, "must be an alias"),
+        ("other", {}, "must be an alias"),
+        ("default", {}, "has no ENGINE"),
+        ("default", {"ENGINE": "django.db.backends.mysql"}, "needs SQLite or PostgreSQL"),
+        ("default", {"ENGINE": SQLITE}, "plain file path"),
+    ],
+)
+def test_unusable_database_is_reported_unless_jobs_are_disabled(configure, monkeypatch, alias, database, message):
+    configure(LEASELIB={"DATABASE": alias}, DATABASES={"default": database})
+    (warning,) = _checks.check_store_settings()
+    assert message in warning.msg
+    monkeypatch.setenv("LEASELIB_DISABLED", "1")
+    assert _checks.check_store_settings() == []
+
+
+def test_spatialite_is_a_sqlite_file_that_can_have_a_namespace():
+    database = {"ENGINE": "django.contrib.gis.db.backends.spatialite", "NAME": "/srv/shop.db"}
+    assert _settings.database_url("main", {"main": database}, "shop") == "sqlite:////srv/shop.db?namespace=shop"
+
+
+@pytest.mark.parametrize(
+    ("database", "location", "parameters"),
+    [
+        ({}, "/", {}),
+        ({"ENGINE": "django.contrib.gis.db.backends.postgis", "NAME": "my shop"}, "/my%20shop", {}),
+        ({"HOST": "db.invalid"}, "db.invalid/", {}),
+        ({"HOST": "db.invalid", "PORT": 6432}, "db.invalid:6432/", {}),
+        ({"HOST": "db.invalid", "PORT": "1,2"}, "/", {"host": "db.invalid", "port": "1,2"}),
+        ({"HOST": "/missing"}, "/", {"host": "/missing"}),
+        ({"OPTIONS": {"sslmode": "require", "sslcert": None, "pool": True}}, "/", {"sslmode": "require"}),
+        ({"USER": "ann", "OPTIONS": {"user": "bob", "assume_role": "owner"}}, "/", {"user": "ann", "role": "owner"}),
+    ],
+)
+def test_postgres_url_has_only_the_parameters_that_are_set(database, location, parameters):
+    url = _settings.database_url("main", {"main": {"ENGINE": "django.db.backends.postgresql", **database}})
+    start, _, query = url.partition("?")
+    assert (start, dict(parse_qsl(query))) == (f"postgresql://{location}", parameters)
+
+
+# System checks
+
+
+def test_interval_job_gets_no_warning_about_the_time_zone(configure):
+    configure(TIME_ZONE="Europe/Paris").every(60, name="sync")(lambda: None)
+    assert _checks.check_time_zone() == []
+
+
+@pytest.mark.parametrize(
+    ("url", "options", "expected"),
+    [
+        ("sqlite:///shop.db", None, ["leaselib.W002"]),
+        ("sqlite:///shop.db", {"transaction_mode": "IMMEDIATE"}, ["leaselib.I001"]),
+        ("memory://", None, []),
+    ],
+)
+def test_shared_file_gets_a_warning_or_a_notice(configure, url, options, expected):
+    configure(LEASELIB={"URL": url}, DATABASES={"default": {"NAME": "shop.db", "OPTIONS": options}, "unused": {}})
+    messages = *_checks.check_shared_sqlite_file(), *_checks.check_costs_of_sharing()
+    assert [message.id for message in messages] == expected
+
+
+@pytest.mark.parametrize(("version", "advice"), [((5, 0), "Sharing the file needs"), ((5, 1), "To keep sharing")])
+def test_server_gives_advice_for_its_django_unless_the_warning_is_silenced(configure, monkeypatch, version, advice):
+    configure(LEASELIB={"DATABASE": "default"})
+    monkeypatch.setattr(django, "VERSION", version)
+    (hazard,) = apps._describe_hazards()
+    assert advice in hazard
+    configure(SILENCED_SYSTEM_CHECKS=["leaselib.W002"])
+    assert apps._describe_hazards() == []
+
+
+NestingCache = class_of("django_redis.cache")
+
+
+@pytest.mark.parametrize(
+    ("cache", "warns"),
+    [
+        ({"LOCATION": "redis://other.invalid;redis://redis.invalid/1"}, True),
+        ({"LOCATION": ["redis://redis.invalid/1"]}, True),
+        ({"LOCATION": "redis://redis.invalid"}, False),
+        ({"LOCATION": "redis://redis.invalid", "OPTIONS": {"db": 1}}, True),
+        ({"LOCATION": "redis://redis.invalid", "OPTIONS": {"db": 1}, "BACKEND": f"{__name__}.NestingCache"}, False),
+    ],
+)
+def test_cache_in_the_stores_database_gets_a_warning(configure, cache, warns):
+    cache = {"BACKEND": "django.core.cache.backends.redis.RedisCache", **cache}
+    configure(LEASELIB={"URL": "redis://redis.invalid/1"}, CACHES={"default": cache})
+    assert bool(_checks.check_shared_cache()) is warns
+
+
+@pytest.mark.parametrize(
+    ("engine", "start", "warns"), [("postgresql", True, True), ("postgresql", False, False), ("oracle", True, False)]
+)
+def test_small_pool_matters_only_on_postgres_beside_jobs(configure, engine, start, warns):
+    database = {"ENGINE": f"django.db.backends.{engine}", "OPTIONS": {"pool": {"min_size": 1}}}
+    scheduler = configure(LEASELIB={"URL": "memory://", "START": start}, DATABASES={"default": database})
+    scheduler.every(60, name="sync")(lambda: None)
+    assert bool(_checks.check_connection_pools()) is warns
+
+
+# The start
+
+
+def test_request_of_the_test_client_starts_no_jobs(configure):
+    scheduler = configure()
+    apps._start_on_first_request(ClientHandler)
+    assert not scheduler.health().started
+
+
+def test_request_to_a_live_server_test_starts_no_jobs(configure, in_django_test):
+    scheduler = configure()
+    apps._start_on_first_request(WSGIHandler)
+    assert not scheduler.health().started
+
+
+@pytest.mark.parametrize("is_test", [True, False])
+def test_handlers_wait_beside_an_emptied_registry_except_in_a_test(monkeypatch, request, is_test):
+    if is_test:
+        request.getfixturevalue("in_django_test")
+    monkeypatch.setattr(_scheduler.apps, "app_configs", {})
+    monkeypatch.setattr(_scheduler, "clock", mock.Mock(**{"sleep.side_effect": TimeoutError}))
+    with nullcontext() if is_test else pytest.raises(TimeoutError):
+        _scheduler.wait_for_apps()
+
+
+# The management command
+
+
+def test_failed_command_raises_and_writes_to_the_given_stream(configure):
+    configure(LEASELIB={})
+    errors = io.StringIO()
+    with pytest.raises(CommandError, match="status 2"):
+        call_command("leaselib", "status", stderr=errors)
+    assert "no store URL" in errors.getvalue()
+
+
+@pytest.fixture
+def forwarded(monkeypatch):
+    """A stand-in for the command line tool, to which the management command forwards its arguments."""
+    run = mock.Mock(return_value=0)
+    monkeypatch.setattr("leaselib.integrations._command.run", run)
+    return run
+
+
+def test_djangos_options_end_at_two_dashes_and_are_repeated_in_suggestions(forwarded):
+    call_command("leaselib", "runs", "--settings=other", "--", "--traceback")
+    assert forwarded.call_args.args[2] == ["runs", "--", "--traceback"]
+    assert forwarded.call_args.kwargs["host_options"] == ["--settings=other"]
+
+
+@pytest.mark.parametrize("skip", [True, False])
+def test_system_checks_can_be_skipped(configure, forwarded, skip):
+    configure(LEASELIB={})
+    errors = io.StringIO()
+    call_command("leaselib", "check", skip_checks=skip, stderr=errors)
+    assert ("leaselib.W004" in errors.getvalue()) is not skip
+
+
+@pytest.mark.parametrize("environment", [{}, {"NO_COLOR": "yes"}])
+def test_no_color_lasts_only_for_the_command(forwarded, environment):
+    forwarded.side_effect = lambda *_, **__: "NO_COLOR" not in os.environ
+    with mock.patch.dict(os.environ, environment, clear=True):
+        call_command("leaselib", "status", no_color=True)
+        assert os.environ == environment
+
+
+def test_dashboard_of_another_store_is_read_only_by_default():
+    store = MemoryStore()
+    store.put_job("renewal", "remind", LATER)
+    response = dashboard(store)(RequestFactory().get("/job", {"name": "renewal"}))
+    assert response.status_code == 200
+    assert b"remind" in response.content
+    assert b'name="token"' not in response.content
+
+
+# The store in tests
+
+
+def test_memory_store_stays_in_tests(configure, in_django_test):
+    scheduler = configure()
+    assert scheduler.store is scheduler.configured_store
+
+
+def test_test_url_replaces_even_a_memory_store_once(configure, in_django_test):
+    scheduler = configure(LEASELIB={"URL": "memory://", "TEST_URL": "sqlite:///test.db"})
+    with closing(scheduler.store) as store:
+        assert (scheduler.url, scheduler.store) == ("sqlite:///test.db", store)
+
+
+def test_test_store_refuses_a_connection_if_the_real_store_does(tmp_path):
+    with pytest.raises(ConfigurationError, match="MemoryStore cannot take part"):
+        _test_store.create_test_store(tmp_path / "jobs.db", MemoryStore()).put_job(
+            "renewal", "remind", LATER, connection=connection
+        )
+
+
+@pytest.fixture
+def store(tmp_path):
+    with closing(_test_store.TransactionalTestStore(tmp_path / "jobs.db")) as store:
+        store.jobs()
+        yield store
+
+
+def test_test_store_accepts_a_plain_connection(store):
+    with closing(sqlite3.connect(store.path)) as plain, plain:
+        store.put_job("renewal", "remind", LATER, connection=plain)
+    assert store.get_job("renewal")
+
+
+def test_write_commits_at_once_if_djangos_callbacks_are_unknown(store, caplog):
+    store.put_job("renewal", "remind", LATER, connection=class_of("django", on_commit=None, in_atomic_block=True)())
+    assert store.get_job("renewal")
+    assert "With this version of Django" in caplog.text
+
+
+def test_callbacks_of_the_application_or_another_store_do_not_defer_a_write(store, tmp_path):
+    with closing(_test_store.TransactionalTestStore(tmp_path / "other.db")) as other, transaction.atomic():
+        other.jobs()
+        other.put_job("theirs", "remind", LATER, connection=connection)
+        transaction.on_commit(int)
+        store.put_job("ours", "remind", LATER)
+        assert store.get_job("theirs") is None
+        transaction.set_rollback(True)
+    assert store.get_job("ours")
+
+
+def test_write_whose_callback_was_captured_is_not_replayed(store):
+    with transaction.atomic():
+        with TestCase.captureOnCommitCallbacks(execute=True):
+            store.put_job("renewal", "remind", LATER, connection=connection)
+        assert store.delete_job("renewal")
+        transaction.set_rollback(True)
+    assert store.get_job("renewal") is None
+
+
+def test_update_whose_condition_failed_is_not_committed(store):
+    update = UpdateJobMetadata.of("renewal", {"since": 1}, expected={"since": 0})
+    with transaction.atomic():
+        assert not store._send_in_transaction(connection, update)
+    assert store.job_states(["renewal"], 0)["renewal"].metadata == {}
+
+
+def test_error_at_the_commit_is_raised(store, monkeypatch):
+    with pytest.raises(StoreError, match="disk is full"), transaction.atomic():  # noqa: PT012
+        store.put_job("renewal", "remind", LATER, connection=connection)
+        monkeypatch.setattr(store._request_pool, "execute", lambda *_: [StoreError("disk is full", transient=False)])
+
+
+# Connections
+
+
+def test_connection_of_a_test_stays_open(in_django_test):
+    connection.ensure_connection()
+    close_connections()
+    assert connection.connection is not None
+
+
+def close_cache(cache):
+    def close():
+        caches["default"] = cache
+        close_connections()
+
+    contextvars.Context().run(close)
+
+
+@pytest.mark.parametrize(("module", "is_closed"), [("shop", True), ("django_redis.cache", False)])
+def test_cache_is_closed_unless_other_threads_share_its_pool(caplog, module, is_closed):
+    cache = class_of(module, LocMemCache, close=mock.Mock())("", {})
+    close_cache(cache)
+    assert (cache.close.called, caplog.messages) == (is_closed, [])
+
+
+def test_unused_redis_cache_gets_no_client():
+    cache = RedisCache("redis://redis.invalid", {})
+    close_cache(cache)
+    assert "_cache" not in vars(cache)
+
+
+def test_pools_of_a_projects_own_redis_client_are_disconnected():
+    pool = mock.Mock()
+
+    class Client(RedisCacheClient):
+        def __init__(self):
+            self._pools = {0: pool}
+
+    cache = RedisCache("redis://redis.invalid", {})
+    cache._cache = Client()
+    close_cache(cache)
+    pool.disconnect.assert_called_once_with(inuse_connections=False)
+
+
+def thread_of_query():
+    return asyncio.run(sync_to_async(threading.current_thread)())
+
+
+def test_async_queries_have_their_own_thread_only_during_the_call():
+    threads, contexts = [], []
+
+    def call():
+        threads.extend([thread_of_query(), thread_of_query()])
+        contexts.append(contextvars.copy_context())
+
+    call_isolated(call)
+    assert threads[0] is threads[1]
+    assert threads[0] is not thread_of_query()
+    assert contexts[0].run(thread_of_query) is thread_of_query()
+
+
+def test_unknown_kind_of_shared_executor_is_left_alone(monkeypatch, caplog):
+    monkeypatch.setattr(SyncToAsync, "single_thread_executor", None)
+    call_isolated(int)
+    assert SyncToAsync.single_thread_executor is None
+    assert "With this version of asgiref" in caplog.text
+
+
+def test_call_needs_no_asgiref(monkeypatch, caplog):
+    monkeypatch.delitem(sys.modules, "asgiref.sync")
+    call_isolated(int)
+    assert not caplog.messages
