@@ -7,8 +7,8 @@ import psycopg
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError, Every, MemoryStore
-from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
+from leaselib import ConfigurationError, Every, MemoryStore, StoreError
+from leaselib._model.requests import GetJobStates, ListEntries, ListRuns, Ping, PutEntry, UpdateJobMetadata
 from tests.support import stored_runs
 from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of, start_run
@@ -185,3 +185,11 @@ def test_deletion_in_a_transaction_names_the_missing_work(store, app_connection,
         stored_runs.run(store, "job", status)
     assert store.delete_job("job", connection=app_connection)
     assert caplog.messages[-1].count("(failed)") == 2
+
+
+def test_malformed_job_raises_its_error(server, store, app_connection):
+    start_run(store)
+    server.sql("UPDATE leaselib.runs SET past = '[5]'")
+    with pytest.raises(StoreError, match="malformed") as caught:
+        store._send_in_transaction(app_connection, ListRuns("job", 1))
+    assert caught.value.job == "job"

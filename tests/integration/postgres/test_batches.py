@@ -1,6 +1,7 @@
 """Batches on a healthy server: round trips, row locks and malformed data."""
 
 import re
+import socket
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -23,6 +24,7 @@ from leaselib._model.requests import (
     UpdateJobMetadata,
 )
 from leaselib._util.clock import to_ms
+from leaselib.stores._connection import Deadline, NotInitializedError
 from tests.support.postgres_servers import majors, postgres_server
 from tests.support.sql_stores import (
     MS,
@@ -319,3 +321,64 @@ def test_run_lifecycle_on_each_server_version(version, make_store):
         assert store.purge("é") == 1
         assert store.runs("é") == []
         assert store.claim("é", slot, "t5", "r").outcome == "superseded"
+
+
+@pytest.fixture
+def session(connection):
+    return connection._ensure_session(Deadline(30))
+
+
+def test_statement_may_exceed_the_socket_buffers(session):
+    with socket.socket(fileno=socket.dup(session._pgconn.socket)) as borrowed:
+        borrowed.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+    size = 4_000_000
+    assert session.query(f"SELECT 1 -- {'x' * size}", Deadline(30)) == [["1"]]
+
+
+def test_error_without_a_message_is_described_by_its_details(session):
+    with pytest.raises(psycopg.Error, match="the cause"):
+        session.query("DO $$ BEGIN RAISE USING MESSAGE = '', DETAIL = 'the cause'; END $$", Deadline(30))
+
+
+def test_terminated_session_is_not_usable(session):
+    with pytest.raises(psycopg.Error):
+        session.query("SELECT pg_terminate_backend(pg_backend_pid())", Deadline(30))
+    assert not session.is_usable()
+
+
+def test_response_that_is_not_json_fails_only_its_batch(proxy, proxied_store):
+    epoch = proxied_store.ping().epoch
+    proxy.answers.rewrite = lambda data: data.replace(epoch.encode(), b'"' * len(epoch))
+    with pytest.raises(StoreError):
+        proxied_store.ping()
+    proxy.answers.rewrite = lambda data: data
+    assert proxied_store.ping().epoch == epoch
+
+
+def test_reader_does_not_take_an_outdated_schema_for_an_unused_store(server, make_store):
+    server.sql("CREATE SCHEMA leaselib")
+    with closing(make_store(server.url()).read_only()) as reader, raises_permanent("older than version") as caught:
+        reader.jobs()
+    assert not isinstance(caught.value, NotInitializedError)
+
+
+def test_blocked_requests_are_resent_together_after_the_first_finds_a_malformed_run(
+    store, connection, app_connection, monkeypatch
+):
+    slots = {job: to_ms(start_run(store, job)) for job in "abc"}
+    app_connection.execute("UPDATE leaselib.jobs SET fence = fence + 1")
+    app_connection.execute("UPDATE leaselib.runs SET past = '[5]' WHERE job = 'a'")
+    sizes = []
+    call_function = connection._call_function
+
+    def commit_before_a_wait(batch, wait_ms, deadline):
+        sizes.append(len(batch))
+        if wait_ms:
+            app_connection.commit()
+        return call_function(batch, wait_ms, deadline)
+
+    monkeypatch.setattr(connection, "_call_function", commit_before_a_wait)
+    malformed, *others = connection.execute([claim_request(job, slots[job], "t1") for job in slots], 30)
+    assert (malformed.job, malformed.locked) == ("a", False)
+    assert [response.outcome for response in others] == ["won", "won"]
+    assert sizes == [3, 1, 2]

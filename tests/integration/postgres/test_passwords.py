@@ -92,3 +92,10 @@ def test_invalid_password_argument_is_rejected(location, password):
     with pytest.raises(ConfigurationError, match="password") as caught:
         PostgresStore(f"postgresql://{location}/db", password=password)
     assert "s3cret" not in str(caught.value)
+
+
+def test_password_function_does_not_make_other_errors_transient(url, make_store):
+    store = make_store(url.rpartition("/")[0] + "/missing", password=lambda: TOKEN)
+    with pytest.raises(StoreError, match="does not exist") as caught:
+        store.ping()
+    assert not caught.value.transient

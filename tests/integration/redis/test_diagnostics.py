@@ -220,3 +220,18 @@ def test_problems_of_individual_cluster_nodes_are_detected(connect):
             assert finding.found.startswith(text)
         assert main(["check", cluster.url()]) == 1
         assert main(["check", evicting.url()]) == 1
+
+
+def test_findings_fit_the_product_and_the_way_it_was_started():
+    info = server_info(valkey_version="9.0.0", aof_enabled="0", config_file="/etc/valkey.conf")
+    findings = {finding.what: finding for finding in _diagnostics.evaluate_server(info, 0)}
+    assert findings["server"].found == "Valkey 9.0.0"
+    assert "CONFIG REWRITE" in findings["persistence"].advice
+
+
+def test_unreachable_node_is_an_error():
+    assert problems(_diagnostics.evaluate_server(redis.ConnectionError("refused"), 0)) == {"server": ERROR}
+
+
+def test_unix_socket_needs_no_encryption():
+    assert _diagnostics.evaluate_transport(parse_config("unix:///run/redis.sock")).level == OK

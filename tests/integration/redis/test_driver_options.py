@@ -150,3 +150,13 @@ def test_invalid_provider_argument_is_rejected(url, provider, message):
     with pytest.raises(ConfigurationError, match=message) as caught:
         RedisStore(url, credential_provider=provider)
     assert "s3cret" not in str(caught.value)
+
+
+def test_empty_list_of_verification_flags_is_rejected():
+    with pytest.raises(ConfigurationError, match="VerifyFlags"):
+        parse_config("rediss://h?ssl_exclude_verify_flags=[]")
+
+
+def test_tls_path_with_a_nul_character_is_rejected():
+    with pytest.raises(ConfigurationError, match="cannot be read"):
+        parse_config("rediss://h?ssl_ca_certs=a%00b")

@@ -47,3 +47,16 @@ def test_temporary_connections_restores_the_pool_size():
             store.ping()
         assert len(store._request_pool.idle) == size
         store.ping()
+
+
+def test_shrinking_tolerates_a_thread_that_takes_the_last_idle_connection():
+    class Contested(list):
+        def pop(self):
+            self.clear()
+            return super().pop()
+
+    pool = ConnectionPool(max_connections=1)
+    connection = Mock()
+    pool.idle = Contested([connection])
+    pool.shrink(0)
+    connection.close.assert_not_called()

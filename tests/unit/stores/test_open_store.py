@@ -290,3 +290,12 @@ def test_postgres_url_error_explains_how_to_write_a_space():
     message = error_message("postgresql://app:hunter2 100%@localhost/shop")
     assert "a space as %20" in message
     assert "hunter2" not in message
+
+
+def test_url_object_of_another_library_is_explained():
+    class Address:
+        def __str__(self):
+            return "memory://"
+
+    with pytest.raises(ConfigurationError, match=r"Address object\. Pass str\(url\)"):
+        open_store(Address())

@@ -47,3 +47,12 @@ def test_latest_failure_is_tried_last(resolver, answers):
         resolver.mark_failed(address)
     answers.put(["a", "b", "c"])
     assert resolver.resolve(Deadline(60)) == ["c", "b", "a"]
+
+
+def test_failure_is_forgotten_while_an_address_is_not_in_use(resolver, answers):
+    resolver.mark_failed("a")
+    answers.put(["b", "c"])
+    resolver.resolve(Deadline(60))
+    resolver.mark_failed("b")
+    answers.put(["a", "b", "c"])
+    assert resolver.resolve(Deadline(60)) == ["a", "c", "b"]

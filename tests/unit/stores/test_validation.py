@@ -2,7 +2,8 @@
 
 import pytest
 
-from leaselib.stores._validation import validate_metadata
+from leaselib._model.records import PastAttempt, RunRecord
+from leaselib.stores._validation import validate_metadata, validate_record
 
 
 @pytest.mark.parametrize(
@@ -18,3 +19,34 @@ def test_malformed_value_is_refused_and_shown(key, valid, malformed):
     for value in malformed:
         with pytest.raises(ValueError, match=f"invalid job metadata.*{key}"):
             validate_metadata({key: value})
+
+
+@pytest.mark.parametrize(
+    "metadata", [[], None, {"request:id": [1]}, {"failures": [1, "2"]}, {"ran": [1, None]}], ids=repr
+)
+def test_malformed_metadata_is_refused(metadata):
+    with pytest.raises(ValueError, match="invalid job metadata"):
+        validate_metadata(metadata)
+
+
+PAST_ATTEMPT = PastAttempt(number=1, runner="runner", started_ms=1, ended_ms=2, outcome="expired")
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        {"job": b"job"},
+        {"handovers": 3},
+        {"run_input": "{"},
+        {"run_input": '{"rerun_of": "1"}'},
+        {"run_input": '{"definition": 1}'},
+        {"past": (PAST_ATTEMPT._replace(runner=None),)},
+        {"past": (PAST_ATTEMPT._replace(started_ms="1"),)},
+    ],
+    ids=repr,
+)
+def test_malformed_run_is_refused(damage):
+    run = RunRecord("job", 1, "running", 2, 0, "token", "runner", 2, 30, 32, False, "takeover", 2, past=(PAST_ATTEMPT,))
+    assert validate_record(run) == run
+    with pytest.raises(ValueError, match="invalid run record"):
+        validate_record(run._replace(**damage))

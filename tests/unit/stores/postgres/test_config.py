@@ -137,3 +137,17 @@ def test_missing_driver_error_names_the_package(monkeypatch):
     monkeypatch.setitem(sys.modules, "psycopg", None)
     with pytest.raises(ConfigurationError, match=r"psycopg\[binary\]"):
         open_store("postgresql://h/db")
+
+
+def test_environment_variables_of_libpq_are_taken_into_account(monkeypatch):
+    monkeypatch.setenv("PGSSLMODE", "verify-full")
+    monkeypatch.setenv("PGSERVICE", "shop")
+    config = parse_config("postgresql://h/db")
+    assert (config.sslmode, config.parameters["target_session_attrs"]) == ("verify-full", "read-write")
+
+
+def test_url_and_schema_must_be_strings():
+    with pytest.raises(ConfigurationError, match="requires a URL"):
+        PostgresStore(None)
+    with pytest.raises(ConfigurationError, match=r"schema must consist of .* got 5"):
+        PostgresStore("postgresql://h/db", schema=5)

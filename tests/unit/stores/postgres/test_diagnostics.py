@@ -4,7 +4,7 @@ import pytest
 
 from leaselib.stores._finding import ERROR, OK, WARNING
 from leaselib.stores.postgres._config import parse_config
-from leaselib.stores.postgres._diagnostics import check_network, check_server
+from leaselib.stores.postgres._diagnostics import check_network, check_schema, check_server
 
 SAFE_SETTINGS = {
     "server_version": "16.2 (Debian)",
@@ -64,3 +64,8 @@ def test_unsafe_setting_is_reported_with_advice(changes, expected):
 def test_unverified_remote_connection_is_a_warning(location, level):
     config = parse_config(f"postgresql://{location}")
     assert check_network(config.hosts, config.sslmode).level == level
+
+
+def test_public_schema_gets_a_warning():
+    assert [finding.level for finding in check_schema("public")] == [WARNING]
+    assert check_schema("leaselib") == []

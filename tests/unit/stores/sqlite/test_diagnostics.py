@@ -9,7 +9,7 @@ import pytest
 
 from leaselib import SQLiteStore, StoreError
 from leaselib.stores._finding import ERROR, OK, WARNING
-from leaselib.stores.sqlite import _diagnostics
+from leaselib.stores.sqlite import _diagnostics, _filesystem
 
 
 @pytest.mark.parametrize(
@@ -110,3 +110,13 @@ def test_other_tables_are_reported_without_changing_any_file(tmp_path, table, wa
     found = {finding.what for finding in SQLiteStore(path).diagnose() if finding.level == WARNING}
     assert found & {"migrations", "other tables"} == warnings
     assert [file.read_bytes() for file in tmp_path.iterdir()] == [before]
+
+
+@pytest.mark.parametrize("is_allowed", [False, True])
+def test_file_on_a_network_share_is_opened_only_if_that_is_allowed(tmp_path, monkeypatch, is_allowed):
+    path = tmp_path / "leases.db"
+    with closing(sqlite3.connect(path)) as db:
+        db.execute("CREATE TABLE alembic_version (number)")
+    monkeypatch.setattr(_filesystem, "detect_type", lambda _: "nfs")
+    findings = SQLiteStore(path, allow_network_fs=is_allowed).diagnose()
+    assert any(finding.what == "migrations" for finding in findings) == is_allowed

@@ -4,7 +4,7 @@ import sqlite3
 
 import pytest
 
-from leaselib.stores.sqlite._errors import store_error
+from leaselib.stores.sqlite._errors import needs_reopening, store_error
 
 MESSAGES = [
     ("database is locked", True, "open transaction"),
@@ -31,3 +31,12 @@ def test_sqlite_error_is_classified_by_its_message(tmp_path, message, transient,
     assert error.locked == (hint == "open transaction")
     for expected in (hint, message, str(path)):
         assert expected in str(error)
+
+
+def test_error_without_a_message_is_named_by_its_class(tmp_path):
+    assert "MemoryError" in str(store_error(MemoryError(), str(tmp_path / "leases.db")))
+
+
+@pytest.mark.parametrize(("detail", "expected"), [("unsafe use of json_valid()", True), ("syntax error", False)])
+def test_damaged_schema_is_not_cured_by_reopening(detail, expected):
+    assert needs_reopening(sqlite3.DatabaseError(f"malformed database schema (orders) - {detail}")) is expected
