@@ -146,3 +146,19 @@ def test_flask_view_can_return_dashboard_after_reading_request(store, attribute)
     form = hidden_fields(client.get("/jobs/job?name=sync").text, "pause")
     assert client.post("/jobs/act", data=form).status_code == 303
     assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("pause", "ann")]
+
+
+@pytest.mark.parametrize(("url", "environ", "status"), [("/job", {}, 405), ("/act", {"CONTENT_LENGTH": ""}, 400)])
+def test_form_that_is_sent_to_a_page_or_without_its_length_changes_nothing(store, url, environ, status):
+    store.add_run()
+    app = dashboard(store, authorize=lambda *_: "ann")
+    form = hidden_fields(fetch(app, "/job?name=sync").body, "pause")
+    assert fetch(app, url, form, **environ).status == status
+    assert store.audit_log() == []
+
+
+def test_store_that_cannot_keep_the_signing_key_is_named_in_the_log(store, caplog):
+    store.add_run()
+    with mock.patch.object(store, "list_entries", return_value=[]):
+        assert fetch(dashboard(store, authorize=lambda *_: "ann"), "/job?name=sync").status == 503
+    assert "no entry table" in caplog.text

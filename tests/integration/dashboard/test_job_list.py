@@ -1,5 +1,6 @@
 """The job list's counts, filters and search, and the limits on what pages read."""
 
+from dataclasses import replace
 from datetime import timedelta
 from unittest import mock
 
@@ -8,10 +9,13 @@ import pytest
 from leaselib import At
 from leaselib._model.requests import FindJobs, GetJobStates, ListJobs
 from leaselib._monitoring import listing
+from leaselib._util.clock import to_ms
 from leaselib.dashboard import _home, _queries, dashboard
 from leaselib.dashboard._queries import JOBS_PER_PAGE
 from leaselib.dashboard._views.instances import INSTANCES_PER_PAGE
-from tests.support.dashboard import fetch
+from tests.support.dashboard import allow_all, fetch
+from tests.support.job_records import START, Records
+from tests.support.job_states import queued
 
 
 def listed(response):
@@ -107,3 +111,69 @@ def test_instances_are_paged(store):
     first, second = (fetch(dashboard(store), f"/instances?page={number}") for number in (1, 99))
     assert (len(listed(first)), len(listed(second))) == (INSTANCES_PER_PAGE, 1)
     assert "12,345 Handlers: a, b, c, d, e and 2 more" in second.text
+
+
+def test_list_of_more_jobs_than_are_counted_ends_visibly(store, monkeypatch):
+    monkeypatch.setattr(listing, "COUNT_LIMIT", 10)
+    monkeypatch.setattr(_queries, "MAX_PAGES", 2)
+    add_jobs(store, 2 * JOBS_PER_PAGE + 1)
+    page = fetch(dashboard(store), "/?page=3")
+    assert "Only some of the jobs were examined" in page.text
+    assert "Previous Page 2 Next" in page.text
+    assert page.findall('href="[^"]*" rel="(prev|next)') == ["prev"]
+
+
+def test_search_for_a_full_name_neither_repeats_the_job_nor_ignores_the_filter(store, monkeypatch):
+    monkeypatch.setattr(listing, "MAX_SEARCHED_NAMES", 1)
+    add_jobs(store, 40)
+    for number in range(39):
+        store.pause(f"job {number:04}")
+    app = dashboard(store)
+    for query, names in (("q=job+0000", ["job 0000"]), ("q=job+0039&filter=paused", [])):
+        page = fetch(app, f"/?{query}")
+        assert "Only some of the jobs were examined" in page.text
+        assert listed(page) == names
+
+
+@pytest.mark.parametrize("page", [1, 2])
+def test_repair_is_offered_if_a_job_on_another_page_may_need_it(store, monkeypatch, page):
+    monkeypatch.setattr(_queries, "JOBS_PER_PAGE", 1)
+    records = Records(store)
+    for name in "ab":
+        records.lose(name, START)
+        records.update(name, **queued(to_ms(START)))
+    app = dashboard(store, authorize=allow_all)
+    assert "Rerun missing work" in fetch(app, f"/?filter=lost&page={page}").text
+    assert "Rerun missing work" not in fetch(app, "/?filter=lost&q=a").text
+
+
+def test_job_that_becomes_overdue_while_the_page_is_read_gets_no_alert_without_a_cause():
+    records = Records()
+    records.start("a", handlers=("remind",))
+    records.put("job", At(START))
+    records.update("job", unrunnable=["1", "unexpected argument 'salary'"])
+    earlier = records.now
+    records.set_time(1)
+    with mock.patch.object(_queries.Queries, "now", return_value=earlier):
+        text = fetch(dashboard(records.store, details=False), "/?filter=all").text
+    assert "Overdue 1" in text
+    assert "is overdue" not in text
+
+
+def test_instance_of_the_first_release_is_listed_beside_a_current_one(store):
+    store.add_current_instance()
+    (current,) = store.instances()
+    for since in (current.since - timedelta(hours=1), current.since + timedelta(hours=1)):
+        old = replace(current, name="old", since=since, report=None)
+        with mock.patch.object(store, "instances", return_value=[current, old]):
+            page = fetch(dashboard(store), "/instances")
+        assert len(listed(page)) == 2
+        assert "differ" not in page.text
+
+
+def test_definitions_differ_if_only_the_older_instance_knows_of_the_other():
+    records = Records()
+    records.start("a", group="v1", related_groups=("v2",))
+    records.set_time(1)
+    records.start("b", group="v2")
+    assert fetch(dashboard(records.store), "/instances").text.count("Job definitions differ") == 1

@@ -6,12 +6,16 @@ from unittest import mock
 
 import pytest
 
-from leaselib import Every, Scheduler, overview
+from leaselib import Every, Scheduler, StoreError, overview
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring import listing
+from leaselib._operations.bulk import BulkResult
+from leaselib._util.clock import to_ms
 from leaselib.dashboard import dashboard
+from leaselib.dashboard._actions import _report
 from leaselib.testing import Simulation
 from tests.support.dashboard import Response, allow_all, confirm_plan, fetch, from_another_tab, hidden_fields
-from tests.support.job_records import HOUR, START
+from tests.support.job_records import HOUR, START, Records
 from tests.support.stored_runs import run_queued
 
 PLAN_BUTTONS = {"/": "rerun_all_missing", "/?filter=lost": "rerun_all_missing", "/job?name=sync": "rerun_missing"}
@@ -289,3 +293,151 @@ def test_first_page_leads_to_a_repair_whose_first_rerun_has_failed(store):
     page = fetch(app, "/repair")
     assert "2 queued Last error:" in outcomes(page)[0]
     assert "Stop the repair" in page.text
+
+
+def fail_one_offs(store, *names):
+    """Give each job a handler of its own, and return a dashboard."""
+    for name in names:
+        store.add_failed_one_off(name, "OSError", handler=name)
+    return dashboard(store, authorize=allow_all)
+
+
+def submit(app, action, **fields):
+    """Send an action for all jobs, with the token of the first page's form."""
+    form = hidden_fields(fetch(app).findall('class="plan-button.*?</form>')[0], "rerun_all_missing")
+    return fetch(app, "/act", form | {"act": action, **fields})
+
+
+def reject_updates(store, job):
+    execute = store.execute
+
+    def reject(request, timeout):
+        if isinstance(request, UpdateJobMetadata) and request.job == job:
+            error = StoreError(f"Job {job} is malformed.")
+            error.job = job
+            return error
+        return execute([request], timeout)[0]
+
+    return mock.patch.object(store, "execute", lambda requests, timeout: [reject(one, timeout) for one in requests])
+
+
+def make_unreadable(store, job):
+    job_states = store.job_states
+    error = StoreError(f"Job {job} is malformed.")
+    error.job = job
+
+    def read(*args, **kwargs):
+        return {name: error if name == job else state for name, state in job_states(*args, **kwargs).items()}
+
+    return mock.patch.object(store, "job_states", read)
+
+
+def test_job_that_a_repair_cannot_change_is_logged(store, caplog):
+    app = fail_one_offs(store, "bill", "mail")
+    with reject_updates(store, "bill"):
+        assert "calls=1&" in repair_all(app)
+    assert "A repair could not read or change some jobs" in caplog.text
+
+
+def test_stop_reports_the_jobs_whose_reruns_it_could_not_drop(store):
+    app = fail_one_offs(store, "bill", "mail")
+    form = stop_form(fetch(app, repair_all(app)))
+    with reject_updates(store, "bill"):
+        assert "The reruns of 1 job could not be stopped" in fetch(app, "/act", form).text
+    assert [job.name for job in overview(store) if job.queued_reruns] == ["bill"]
+
+
+def test_unreadable_job_is_reported_by_the_plan_the_progress_page_and_a_bulk_rerun(store):
+    app = fail_one_offs(store, "bill", "mail")
+    with make_unreadable(store, "bill"):
+        assert "leaves out 1 job that could not be read" in submit(app, "rerun_all_missing").text
+        assert "Some jobs could not be read" in submit(app, "rerun_failures", job="bill").text
+    repair_all(app)
+    with make_unreadable(store, "bill"):
+        page = fetch(app, "/repair?job=bill")
+    assert "Some work is still missing" in page.text
+    assert outcomes(page) == ["bill unreadable"]
+
+
+def test_job_with_an_unreadable_history_keeps_its_row(store):
+    app = fail_one_offs(store, "bill")
+    url = repair_all(app)
+    with mock.patch.object(store, "recent_runs", return_value={"bill": StoreError("A run is malformed.")}):
+        assert outcomes(fetch(app, url)) == ["bill queued 1 queued Last error: OSError"]
+
+
+@pytest.mark.parametrize(("changed", "text"), [(0, "Queued 0 reruns."), (1, None)])
+def test_bulk_action_that_changes_no_job_is_not_confirmed_as_a_success(changed, text):
+    assert _report(BulkResult(matched=1, changed=changed), "rerun", "Queued 0 reruns.") == text
+
+
+def test_cancelled_work_is_explained_and_not_followed(store):
+    app = fail_one_offs(store, "bill")
+    store.add_failed_one_off("mail", "cancelled by ann")
+    assert "Left out: " in submit(app, "rerun_all_missing").text
+    assert repair_all(app).endswith("&jobs=bill")
+    assert outcomes(fetch(app, "/repair?job=mail"))[0].startswith("mail some slots left out")
+
+
+@pytest.mark.parametrize("shop", [False], indirect=True)
+def test_plan_without_a_call_offers_to_dismiss_the_slots(shop):
+    succeed_after_failures(shop)
+    form = hidden_fields(fetch(shop.app, "/job?name=sync").body, "pause") | {"act": "rerun_missing"}
+    assert "Dismiss these slots" in fetch(shop.app, "/act", form).text
+
+
+def test_plan_for_more_slots_than_were_counted_names_a_minimum(store):
+    store.add_instance({"sync": "every 1 s"})
+    first_ms = to_ms(START)
+    Records(store).update(
+        "sync", lost=[[first_ms, first_ms + 1_100_000, "missed", 1000, "every 1 s"]], lost_at=first_ms
+    )
+    assert "Start the repair (1,000+ calls)" in submit(dashboard(store, authorize=allow_all), "rerun_all_missing").text
+
+
+def test_progress_has_no_bar_if_more_jobs_have_reruns_than_it_counts(store, monkeypatch):
+    app = fail_one_offs(store, "bill", "mail")
+    url = repair_all(app)
+    monkeypatch.setattr("leaselib.dashboard._repairs.SAMPLE_LIMIT", 1)
+    text = fetch(app, url).text
+    assert "More jobs have queued reruns" in text
+    assert "calls ended" not in text
+
+
+def test_progress_of_a_handler_disregards_the_repairs_of_others(store, monkeypatch):
+    app = fail_one_offs(store, "bill", "mail", "post")
+    since_ms = to_ms(store.now())
+    repair_all(app)
+    run_queued(store, "post", "failed")
+    fail_one_offs(store, "sync")
+    monkeypatch.setattr("leaselib.dashboard._repairs.SAMPLE_LIMIT", 1)
+    page = fetch(app, f"/repair?handler=sync&since={since_ms}")
+    assert "Some work is still missing" in page.text
+    assert "More jobs have queued reruns" not in page.text
+    assert outcomes(page) == ["sync needs a rerun Last error: OSError"]
+
+
+def test_progress_says_so_if_the_listed_jobs_do_not_account_for_its_calls(store):
+    app = fail_one_offs(store, "bill")
+    repair_all(app)
+    assert "more jobs than this page lists" in fetch(app, "/repair?calls=2").text
+
+
+@pytest.mark.parametrize("incident", [Shop.fail_for, Shop.stay_down_for])
+def test_failed_rerun_stays_failed_after_a_later_success_until_its_slot_is_repaired(shop, incident):
+    incident(shop, 1)
+    url = shop.confirm(shop.plan())
+    shop.fail_for(0.1)
+    shop.simulation.advance(hours=1)
+    assert outcomes(fetch(shop.app, url))[0].startswith("sync failed 1 failed")
+    shop.confirm(shop.plan())
+    shop.simulation.advance(minutes=1)
+    assert outcomes(fetch(shop.app, url))[0].startswith("sync done 1 succeeded, 1 failed")
+
+
+def test_lost_slot_whose_rerun_is_hung_is_shown_as_left_out():
+    records = Records()
+    records.start("a", hung_calls=(("sync", to_ms(START)),))
+    records.register("sync")
+    records.lose("sync", START)
+    assert outcomes(fetch(dashboard(records.store), "/repair?job=sync")) == ["sync some slots left out"]
