@@ -153,3 +153,17 @@ def test_invalid_value_is_rejected_without_revealing_it(option, message):
     assert message in str(caught.value)
     assert "ping='https://hc-ping.com/your-uuid'" in str(caught.value)
     assert "SECRET" not in str(caught.value)
+
+
+def test_explicit_url_of_sentry_gets_a_slug():
+    url = "https://sentry.example/api/42/cron/{job}/KEY/"
+    assert expand({"success": url}) == {"success": url.format(job="my-job-e")}
+
+
+def test_urls_that_also_have_the_full_name_do_not_depend_on_the_slug():
+    assert not ping_urls("https://hc.example/KEY/{slug}?name={job}").uses_slug
+
+
+def test_port_zero_is_rejected():
+    with pytest.raises(ConfigurationError, match="needs a valid host"):
+        ping_urls("https://hc.example:0/KEY")

@@ -3,13 +3,15 @@
 import logging
 import threading
 from datetime import timedelta
+from unittest import mock
 
 import pytest
 
-from leaselib import At, Every, MemoryStore, StoreError, __version__
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib import At, ConfigurationError, Every, MemoryStore, StoreError, __version__
+from leaselib._model.requests import GetRun, UpdateJobMetadata
 from leaselib._util.clock import SYSTEM, SystemClock, from_ms
-from tests.support.runtime import RARELY, WAIT_S, refuse_threads, started
+from tests.support import job_states
+from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
 from tests.support.waiting import until
 
 DAY_MS = 86_400_000
@@ -157,3 +159,131 @@ def test_job_that_is_removed_before_its_shard_is_known_never_runs():
         store.lookup_error = None
         app.wait("success", count=6)
     assert {event.job for event in app.named("start")} == {"kept"}
+
+
+class SlowLookupStore(ShardedStore):
+    """Answers no lookup until `answer` is set."""
+
+    def __init__(self):
+        super().__init__()
+        self.is_asked, self.answer = threading.Event(), threading.Event()
+
+    def shards(self, jobs, timeout):
+        self.is_asked.set()
+        assert self.answer.wait(WAIT_S)
+        return super().shards(jobs, timeout)
+
+
+def test_job_whose_lookup_is_slow_cannot_run_now_and_can_be_removed():
+    store = SlowLookupStore()
+    with started(store, settings={"run_now_ms": 1}) as app:
+        with pytest.raises(StoreError, match="The store has not responded yet"):
+            app.run(lambda: None)
+        assert store.is_asked.wait(WAIT_S)
+        app.scheduler.remove("job")
+        app.scheduler.add(lambda: None, RARELY, name="other")
+        store.answer.set()
+        until(lambda: app.engine.shards)
+        assert list(app.engine.shards) == ["shard of other"]
+        assert app.scheduler.health().internal_errors == 0
+
+
+def test_stopped_engine_queues_no_lookup():
+    with started(ShardedStore()) as app:
+        app.scheduler.stop()
+        with app.engine.lock:
+            app.engine.route_stored_job("mail:1")
+        with pytest.raises(ConfigurationError, match="was removed"):
+            app.engine.run_now("mail:1", forward=pytest.fail)
+
+
+def test_stopped_instance_asks_no_other_to_start_a_run():
+    with started() as app:
+        app.scheduler.add(print, RARELY, name="job")
+        app.scheduler.stop()
+        assert app.engine.run_now("job", forward=lambda: True) == "busy"
+
+
+def test_run_now_does_not_wait_for_a_scheduled_run_to_get_its_thread(monkeypatch):
+    refuse_threads(monkeypatch, "worker")
+    with started(settings={"run_now_ms": int(1_000 * WAIT_S)}, catch_up=60, jitter=0) as app:
+        app.scheduler.add(print, At(app.scheduler.store.now()), name="job")
+        until(app.engine.attempts)
+        deadline_ms = SYSTEM.boot_ms() + 1_000 * WAIT_S
+        assert app.scheduler.run_now("job") == "overlap"
+        assert SYSTEM.boot_ms() < deadline_ms
+
+
+@pytest.mark.parametrize(("handler", "pings"), [("watched", 1), ("unwatched", 0), ("unknown", 0), (None, 0)])
+def test_dead_run_of_a_job_that_is_not_loaded_is_pinged_only_if_its_handler_has_a_check(handler, pings):
+    with started() as app, mock.patch.object(app.engine._pings, "put") as put:
+        app.scheduler.handler("watched", ping="https://monitor.invalid/check")(lambda: None)
+        app.scheduler.handler("unwatched")(lambda: None)
+        with app.engine.lock:
+            app.engine.emit("interrupted", reason="max_attempts", job="mail:1", slot_ms=0, handler=handler)
+    assert [call.args[:2] for call in put.call_args_list] == [("failed", "mail:1")] * pings
+
+
+@pytest.mark.parametrize(("event", "pings"), [("success", 0), ("failed", 1)])
+def test_run_without_an_attempt_here_is_pinged_only_if_it_has_failed(event, pings):
+    with started() as app, mock.patch.object(app.engine._pings, "put") as put:
+        app.scheduler.add(print, RARELY, name="job", ping="https://monitor.invalid/check")
+        with app.engine.lock:
+            app.engine.emit(event, job_states.run(0, event))
+    assert put.call_count == pings
+
+
+@pytest.mark.parametrize("caller", ["handler", "listener"])
+def test_second_stop_does_not_wait_if_the_first_is_waiting_for_its_caller(caller):
+    def stop_again(_event=None):
+        results.append(app.engine.stop(int(1_000 * WAIT_S)))
+        phases.append(app.engine.has_stopped)
+
+    def handler(ctx):
+        ctx.signal.wait(WAIT_S)
+        stop_again()
+
+    results, phases = [], []
+    with started(settings={"flush_ms": int(1_000 * WAIT_S)}) as app:
+        if caller == "handler":
+            app.run(handler)
+        else:
+            app.scheduler.on("stopped", stop_again)
+        assert app.engine.stop(int(500 * WAIT_S))
+    assert (results, phases) == ([False], [False])
+
+
+def test_hand_over_that_the_store_has_accepted_is_not_reported_as_unconfirmed(caplog):
+    store = BlockingStore(GetRun)
+    with started(store, settings={"join_ms": 0}) as app:
+        app.run(lambda ctx: ctx.sleep(600))
+        app.wait("start")
+        stopping = threading.Thread(target=app.engine.stop, args=(int(1_000 * WAIT_S),))
+        stopping.start()
+        assert store.is_blocking.wait(WAIT_S)  # The run has been released, and is being read back.
+        app.engine.cancel_wait()
+        stopping.join(WAIT_S)
+        assert app.wait("interrupted").handed_over
+    assert "did not confirm its outcome" not in caplog.text
+
+
+def test_cancelled_handler_that_outlasts_the_stop_will_not_start_again(caplog):
+    release = threading.Event()
+    with started(heartbeat=0.02, settings={"join_ms": 0}) as app:
+        app.run(lambda: release.wait(WAIT_S))
+        app.scheduler.cancel("job")
+        until(lambda: app.engine.attempts()[0].abort.reason)
+        assert not app.engine.stop(0)
+        release.set()
+    assert "It will not start again unless you rerun it" in caplog.text
+
+
+def test_forked_child_does_not_wait_for_the_handlers_of_its_parent():
+    with started() as app:
+        app.run(lambda ctx: ctx.sleep(600))
+        app.wait("start")
+        group = app.engine._group
+        with app.engine.lock, mock.patch.object(group, "_pid", 0), mock.patch.object(group, "wait_for") as wait_for:
+            app.engine.await_late_outcomes()
+            assert app.engine.cut_off_jobs() == []
+        wait_for.assert_not_called()

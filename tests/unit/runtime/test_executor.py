@@ -1,14 +1,20 @@
 """A handler's context on a real worker thread: deadlines, waits, progress and transactions."""
 
 import contextlib
+import logging
+import os
+import threading
+from unittest import mock
 
 import pytest
 
-from leaselib import Aborted, MemoryStore, StoreError
+from leaselib import Aborted, MemoryStore, Scheduler, StoreError
+from leaselib._model.diagnostics import LogLine
 from leaselib._model.requests import Heartbeat
-from leaselib._runtime.executor import ABORT_MESSAGES, STALLED_MESSAGE
+from leaselib._runtime.executor import ABORT_MESSAGES, BLOCKED_MESSAGE, COMMAND_GRACE_MS, STALLED_MESSAGE
 from leaselib._util.clock import SYSTEM
-from tests.support.runtime import WAIT_S, BlockingStore, run_once, started
+from leaselib.testing import FakeContext, Simulation
+from tests.support.runtime import RARELY, WAIT_S, BlockingStore, run_once, started
 from tests.support.waiting import until
 
 LONG_LEASE = {"lease": 3_000, "heartbeat": 600}
@@ -158,3 +164,152 @@ def test_cancelled_handler_fails_with_the_cancellation_and_no_traceback():
         (run,) = app.scheduler.store.runs("job")
     assert (event.reason, run.status, run.traceback) == ("cancelled", "failed", None)
     assert "cancelled by ana" in run.error
+
+
+@contextlib.contextmanager
+def running_context():
+    """Yield the engine and the context of a handler that ignores aborts. No other thread can use the engine."""
+    contexts, release = [], threading.Event()
+    with started(**LONG_LEASE) as app:
+        app.run(lambda ctx: (contexts.append(ctx), release.wait(WAIT_S)))
+        try:
+            (ctx,) = until(lambda: contexts)
+            with app.engine.lock:
+                yield app.engine, ctx
+        finally:
+            release.set()
+
+
+def test_grace_of_a_command_depends_on_why_and_when_it_must_end():
+    with running_context() as (engine, ctx):
+        executor, group = ctx._handle, engine._group
+        attempt = executor.attempt
+
+        def grace_ms(reason):
+            with mock.patch.object(attempt.abort, "reason", reason):
+                limits = executor.command_limits()
+            assert limits.stopping
+            return limits.grace_ms
+
+        assert executor.command_limits()[1:] == (None, False)
+        assert (grace_ms("timeout"), grace_ms("refused")) == (COMMAND_GRACE_MS, 0)
+        with mock.patch.object(attempt.lease, "lost", True):
+            assert grace_ms("timeout") == 0
+        with mock.patch.object(executor, "_handler_ended", True):
+            assert (grace_ms(None), grace_ms("timeout")) == (0, 0)
+        with mock.patch.object(group, "stop_deadline_ms", SYSTEM.boot_ms() + 600_000):
+            assert (grace_ms("stopping"), grace_ms("refused")) == (None, 0)
+            with mock.patch.object(attempt.abort, "grace_end_ms", SYSTEM.boot_ms() + LEASE_MS):
+                assert grace_ms("timeout") == COMMAND_GRACE_MS
+        with mock.patch.object(group, "stop_deadline_ms", SYSTEM.boot_ms() + 1_000):
+            assert grace_ms("stopping") <= 500
+
+
+def test_command_that_its_guard_has_ended_aborts_the_attempt_unless_it_is_aborted_already():
+    with running_context() as (_, ctx):
+        ctx._handle.expire()
+        assert ctx.abort_reason == "unreachable"
+    ctx = FakeContext()
+    ctx.abort("cancelled")
+    ctx._handle.expire()
+    assert ctx.abort_reason == "cancelled"
+
+
+@pytest.mark.parametrize("reason", ["stopping", "timeout"])
+def test_only_a_command_that_fails_during_a_stop_makes_other_errors_than_aborted_final(reason):
+    ctx = FakeContext()
+    ctx.abort(reason)
+    ctx._handle.note_failed_command()
+    assert ctx._handle.is_final(OSError()) == (reason == "stopping")
+    assert not ctx._handle.is_final(Aborted("stop", reason))
+
+
+@pytest.mark.parametrize("log_tail", [0, 5])
+def test_output_of_a_command_is_kept_only_with_log_tail(log_tail):
+    with started(log_tail=log_tail) as app:
+        app.run(lambda ctx: ctx._handle.add_to_log_tail(LogLine(0, "INFO", "command", "copied")))
+        app.wait("success")
+        (run,) = app.scheduler.store.runs("job")
+    assert [entry.message for entry in run.logs] == (["copied"] if log_tail else [])
+
+
+def test_log_tail_works_without_the_last_resort_of_logging(monkeypatch):
+    monkeypatch.setattr(logging, "lastResort", None)
+    assert run_once(lambda: logging.getLogger("shop").warning("Charging"), log_tail=5).error is None
+
+
+def test_return_after_another_attempt_has_taken_the_run_counts_as_lost():
+    ctx = FakeContext()
+    ctx.abort("refused")
+    assert ctx._handle.outcome_of_return() == "lost"
+
+
+def test_forked_child_cannot_change_the_attempt():
+    with running_context() as (engine, ctx), mock.patch.object(engine._group, "_pid", 0):
+        assert catch(Aborted, ctx._handle.checkpoint, "1", flush=False).reason == "refused"
+        assert ctx._handle.attempt.checkpoint.text is None
+
+
+def test_forked_child_that_raises_exits_with_its_status(monkeypatch):
+    def exit_child(status, traceback):
+        statuses.append(status)
+        app.engine._group._pid = os.getpid()
+        app.engine.lock.release()
+
+    def handler():
+        app.engine.lock.acquire()  # No other thread may take itself for the child.
+        app.engine._group._pid = 0
+        raise SystemExit(3)
+
+    statuses = []
+    monkeypatch.setattr("leaselib._process.fork.exit_child", exit_child)
+    with started() as app:
+        app.run(handler)
+        app.wait("failed")
+    assert statuses == [3]
+
+
+@pytest.mark.parametrize("locked_job", [None, "job"])
+def test_lease_that_expires_behind_a_lock_on_the_whole_store_says_so(skip_time, caplog, locked_job):
+    class LockedStore(MemoryStore):
+        def execute(self, requests, timeout):
+            if not any(isinstance(request, Heartbeat) for request in requests):
+                return super().execute(requests, timeout)
+            error = StoreError("database is locked", transient=True, job=locked_job)
+            error.locked = True
+            rejected.append(error)
+            return [error] * len(requests)
+
+    def handler(ctx):
+        until(lambda: len(rejected) > 1)
+        with app.engine.lock:
+            skip_time(LEASE_MS)
+            errors.append(catch(Aborted, ctx.check))
+
+    errors, rejected = [], []
+    with started(LockedStore(), lease=3_000, heartbeat=0.02) as app:
+        app.run(handler)
+        (error,) = until(lambda: errors)
+    assert (BLOCKED_MESSAGE in str(error)) == (BLOCKED_MESSAGE in caplog.text) == (locked_job is None)
+
+
+@pytest.mark.parametrize(
+    ("transient", "is_stopped", "raised", "seconds"),
+    [(False, False, StoreError, 0), (True, False, StoreError, 30), (True, True, Aborted, 0.5)],
+    ids=["permanent error", "outage longer than the lease", "abort"],
+)
+def test_reading_the_previous_run_gives_up(transient, is_stopped, raised, seconds):
+    def handler(ctx):
+        start = simulation.now
+        with mock.patch.object(simulation.store, "runs", side_effect=StoreError("down", transient=transient)):
+            error = catch(Exception, lambda: ctx.previous)
+        seen.append((type(error), (simulation.now - start).total_seconds()))
+
+    seen = []
+    scheduler = Scheduler("memory://", lease=30)
+    scheduler.add(handler, RARELY, name="job")
+    with Simulation(scheduler) as simulation:
+        if is_stopped:
+            simulation.at_check(1, scheduler.stop)
+        scheduler.run_now("job")
+    assert seen == [(raised, seconds)]

@@ -198,3 +198,21 @@ def test_retry_loop_without_a_with_block_ends_after_one_pass():
     next(loop)
     with pytest.raises(ConfigurationError, match="with attempt:"):
         next(loop)
+
+
+def test_progress_keeps_a_fraction_and_needs_no_total():
+    ctx = FakeContext()
+    ctx.progress(2.5)
+    assert ctx._handle.attempt.progress[:2] == (2.5, None)
+
+
+def test_captured_output_cannot_be_redirected():
+    with pytest.raises(ConfigurationError, match="capture_output cannot be combined"):
+        FakeContext().run(["true"], capture_output=True, stdout=1)
+
+
+def test_retrying_accepts_a_stop_strategy():
+    tries = []
+    with pytest.raises(ZeroDivisionError):
+        FakeContext().retrying(stop=tenacity.stop_after_attempt(2))(lambda: tries.append(1) or 1 / 0)
+    assert len(tries) == 2

@@ -4,10 +4,12 @@ import functools
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 
-from leaselib import ConfigurationError, MemoryStore, Scheduler, SQLiteStore, open_store
+from leaselib import At, ConfigurationError, Every, Job, MemoryStore, Scheduler, SQLiteStore, StoreError, open_store
+from leaselib.scheduler import APACHE_STOP_TIMEOUT_S
 from tests.support.runtime import (
     RARELY,
     EventRecorder,
@@ -153,3 +155,54 @@ def test_schedulers_can_be_created_and_replace_jobs_concurrently():
 
     with ThreadPoolExecutor(4) as pool:
         assert set(pool.map(create_and_replace, range(20))) == {0}
+
+
+def test_schedule_of_another_type_is_rejected():
+    with pytest.raises(ConfigurationError, match=r"such as Every\(minutes=5\), got 300"):
+        Scheduler("memory://").add(print, 300)
+
+
+def test_zone_of_a_decorator_overrides_that_of_the_scheduler():
+    scheduler = Scheduler("memory://", tz="Asia/Tokyo")
+    scheduler.every(days=1, end="2090-01-01 09:00", name="default")(print)
+    scheduler.every(days=1, end="2090-01-01 09:00", tz="Europe/Paris", name="every")(print)
+    scheduler.at("2090-01-01 09:00", tz="Europe/Paris", name="at")(print)
+    assert {name: job.job.schedule.describe() for name, job in scheduler._jobs.items()} == {
+        "default": Every(days=1, end="2090-01-01 09:00", tz="Asia/Tokyo").describe(),
+        "every": Every(days=1, end="2090-01-01 09:00", tz="Europe/Paris").describe(),
+        "at": At("2090-01-01T08:00Z").describe(),
+    }
+
+
+def test_warnings_do_not_ask_a_custom_schedule_for_its_next_slot():
+    class Broken(Every):
+        def next_ms(self, after_ms):
+            pytest.fail("A custom schedule may raise.")
+
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda: None, Broken(hours=1), name="job")
+    assert scheduler._jobs["job"].warnings(0) == []
+
+
+def test_job_that_no_scheduler_has_registered_has_no_next_run_time():
+    assert Job("job", Every(hours=1), print, {}).next_run_time is None
+
+
+def test_next_run_time_of_a_malformed_job_raises_its_error():
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda: None, Every(hours=1), name="job")
+    unreadable = mock.patch.object(scheduler.store, "job_states", return_value={"job": StoreError("malformed")})
+    with unreadable, pytest.raises(StoreError, match="malformed"):
+        _ = scheduler._jobs["job"].job.next_run_time
+
+
+def test_repr_of_a_scheduler_that_is_not_started():
+    assert repr(Scheduler("memory://")).endswith("0 jobs, not started>")
+
+
+def test_default_stop_timeout_is_shorter_under_apache(monkeypatch):
+    monkeypatch.setattr("leaselib.scheduler.is_mod_wsgi", lambda: True)
+    scheduler = Scheduler("memory://")
+    with mock.patch.object(scheduler._internals.launcher, "stop") as stop:
+        scheduler.stop()
+    stop.assert_called_once_with(APACHE_STOP_TIMEOUT_S * 1000)

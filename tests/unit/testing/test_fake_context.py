@@ -6,6 +6,7 @@ import pytest
 
 from leaselib import Aborted, ConfigurationError, RunContext
 from leaselib.testing import FakeContext
+from tests.support.job_states import M, run
 
 
 def process_items(ctx):
@@ -68,3 +69,21 @@ def test_abort_as_cancelled():
     ctx.abort("cancelled")
     with pytest.raises(Aborted, match="it was cancelled"):
         ctx.check()
+
+
+@pytest.mark.parametrize("previous", [run(0, "failed"), run(M, rerun_of=0)], ids=["failure", "rerun"])
+def test_previous_must_be_a_success_and_no_rerun(previous):
+    with pytest.raises(ConfigurationError, match="previous must be a successful run"):
+        FakeContext(previous=previous.to_run())
+
+
+def test_wait_without_a_timeout_fails_the_test_instead_of_hanging():
+    with pytest.raises(ConfigurationError, match="waiting without a timeout"):
+        FakeContext().signal.wait()
+
+
+def test_command_is_killed_at_once_after_an_abort():
+    ctx = FakeContext()
+    assert ctx._handle.command_limits().grace_ms is None
+    ctx.abort()
+    assert ctx._handle.command_limits().grace_ms == 0

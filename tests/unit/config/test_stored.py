@@ -1,0 +1,62 @@
+"""Handlers of stored jobs, and the validation of what is put."""
+
+import pytest
+
+from leaselib import ConfigurationError, Every, Scheduler
+from leaselib._config import stored
+from leaselib._model.registry import StoredDefinition
+
+HOURLY = Every(hours=1)
+
+
+@pytest.fixture
+def scheduler():
+    scheduler = Scheduler("memory://", max_late=600)
+    scheduler.handler("send")(lambda: None)
+    return scheduler
+
+
+def handler_of(scheduler, name="send"):
+    return scheduler._internals.application.handlers[name]
+
+
+def prepare(scheduler, **options):
+    return handler_of(scheduler).prepare(StoredDefinition("send", HOURLY.describe(), {}, options)).options
+
+
+def test_only_the_max_late_of_the_handler_itself_is_reported_for_one_offs(scheduler):
+    scheduler.handler("bill", max_late=900)(lambda: None)
+    assert handler_of(scheduler).limits == {"recurring_max_late_ms": 600_000}
+    assert handler_of(scheduler, "bill").limits == {"max_late_ms": 900_000}
+
+
+def test_cache_of_options_starts_again_when_it_is_full(scheduler, monkeypatch):
+    monkeypatch.setattr(stored, "_MAX_CACHED_OPTIONS", 2)
+    first = prepare(scheduler, max_attempts=1)
+    assert prepare(scheduler, max_attempts=1) is first
+    assert [prepare(scheduler, max_attempts=count).max_attempts for count in (2, 3)] == [2, 3]
+    assert prepare(scheduler, max_attempts=1) is not first
+
+
+def test_option_of_a_later_release_is_ignored(scheduler):
+    assert prepare(scheduler, priority=5) == prepare(scheduler)
+
+
+@pytest.mark.parametrize(("name", "suggested"), [("synch_order_eu", True), ("sync_orders_us", False)])
+def test_name_that_differs_in_a_whole_word_is_not_a_typo(scheduler, name, suggested):
+    scheduler.handler("sync_orders_eu")(lambda: None)
+    assert bool(stored.similar_handler(name, [handler_of(scheduler, "sync_orders_eu")])) == suggested
+
+
+@pytest.mark.parametrize(
+    ("job", "message"),
+    [
+        ({"name": "a", "handler": "send", "schedule": HOURLY, 7: 1}, "7 is not an argument"),
+        (("a", "send"), "Got an item of type tuple"),
+        (("a", print, HOURLY), "handler must be a name"),
+        ({"name": "a", "handler": "send", "schedule": HOURLY, "kwargs": {7: 1}}, "kwargs"),
+    ],
+)
+def test_malformed_job_is_explained(scheduler, job, message):
+    with pytest.raises(ConfigurationError, match=message):
+        scheduler.put_jobs([job])
