@@ -106,3 +106,26 @@ def test_late_success_withdraws_only_the_rerun_of_its_slot():
 
 def test_update_expects_the_time_of_the_lost_list_in_place_of_the_list():
     assert repairs.guard(job(lost=[lost(1, 1)], lost_at=M), {"lost": None, "lost_at": None}) == {"lost_at": M}
+
+
+def test_single_call_that_names_no_slot_covers_nothing():
+    state = job(failures=[M], **{SINGLE_CALL: [QUEUED_DEADLINE_MS, None, None]})
+    assert repairs.cover(state, run(5 * M), covers_missed=False) == {}
+
+
+def test_cancelled_rerun_is_forgotten_once_its_slot_was_tried_again():
+    found = review(failed(M), cancelled(BETWEEN, rerun_of=M), failed(BETWEEN + 1, rerun_of=M))
+    assert found.changes == {"failures": [M, BETWEEN + 1]}
+
+
+@pytest.mark.parametrize(
+    ("metadata", "changes"),
+    [
+        ({}, {}),
+        ({"failures": [M]}, {"done_until": 5 * M}),
+        ({"failures": [M], "done_until": 4 * M}, {"done_until": 5 * M}),
+        ({"failures": [M], "done_until": 6 * M}, {}),
+    ],
+)
+def test_late_success_without_ctx_is_noted_if_it_is_the_latest_and_work_is_missing(metadata, changes):
+    assert repairs.record_late_success(job(**metadata), run(5 * M), None, "no-context") == changes

@@ -135,3 +135,14 @@ def test_last_slot_needs_a_rerun_if_it_can_no_longer_start(state, is_missed):
 def test_one_off_for_a_past_time_covers_no_slot_that_was_lost_while_the_job_recurred(rerun_of):
     state = stored_job(text=ONCE, lost=[lost(7, 7), lost(9, 10)], **queued(9 * M))
     assert repairs.cover(state, run(NOW, rerun_of=rerun_of), covers_missed=False) == {}
+
+
+def test_slot_is_repaired_by_a_rerun_of_the_run_that_served_its_request():
+    state = job(run(NOW + 1, rerun_of=NOW), lost=[lost(3, 3)], **queued(3 * M, NOW))
+    assert not repairs.review(state, [failed(NOW)]).needs(3 * M, NOW)
+
+
+@pytest.mark.parametrize(("text", "expected"), [("every 1 min", [ListRuns("job", 50)]), (ONCE, [])])
+def test_last_success_of_a_function_without_ctx_is_read_only_if_the_job_recurs(text, expected):
+    state = job(run(8 * M, "running"), text=text, ignores_slot=True, lost=[lost(1, 1)])
+    assert repairs.reads(state, 50) == expected

@@ -1,0 +1,38 @@
+"""Which slot a run displaces while it is out of its scheduled time."""
+
+import pytest
+
+from leaselib._model.missing import displaced
+from leaselib._model.records import PastAttempt
+from leaselib._model.settling import Skipped, settle_displaced
+from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, run
+
+FIRST_ATTEMPT = PastAttempt(1, "dead", M, 2 * M + 5, "expired")
+TAKEN_OVER = run(M, "running", attempt=2, started_ms=3 * M + 5, past=(FIRST_ATTEMPT,))
+OVERLAP = [5 * M, "overlap", 1]
+
+
+@pytest.mark.parametrize(("schedule", "expected"), [(MINUTELY, [(3 * M + 5, 3 * M)]), (ONE_OFF, [])])
+def test_takeover_is_late_only_if_a_slot_came_due_before_it(schedule, expected):
+    assert displaced.late_takeovers(schedule, TAKEN_OVER) == expected
+
+
+@pytest.mark.parametrize(("past", "slot_ms"), [((FIRST_ATTEMPT,), 2 * M), ((), 4 * M)])
+def test_attempt_that_is_not_on_record_displaces_no_slot(past, slot_ms):
+    assert displaced.first_slot_during_ms(MINUTELY, TAKEN_OVER._replace(past=past), M) == slot_ms
+
+
+@pytest.mark.parametrize(
+    ("state", "known_ms", "is_lost"),
+    [
+        (job(run(4 * M + 5, rerun_of=M), skipped=OVERLAP), None, True),
+        (job(run(6 * M), skipped=OVERLAP), 5 * M, True),
+        (job(run(6 * M), skipped=OVERLAP), 4 * M, False),
+        (job(skipped=OVERLAP), None, False),
+        (job(run(6 * M)), 5 * M, False),
+    ],
+    ids=["on record", "known to the instance", "another slot is known", "runs deleted", "no skip"],
+)
+def test_overlap_is_listed_as_lost_if_the_record_or_the_instance_knows_it_was_displaced(state, known_ms, is_lost):
+    settlement = settle_displaced(state, MINUTELY, known_ms, NOW)
+    assert (settlement and settlement.skipped) == ([Skipped(5 * M, 5 * M, "busy", 1)] if is_lost else None)

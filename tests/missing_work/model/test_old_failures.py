@@ -1,0 +1,43 @@
+"""Which slots stay listed when the oldest failures are about to leave the history."""
+
+import pytest
+
+from leaselib._model.missing import old_failures
+from leaselib._model.records import CANCELLED_PREFIX
+from leaselib._model.rules.jobs import with_changes
+from tests.missing_work.model.failed_runs import BETWEEN, EXTRA, failed, review
+from tests.support.job_states import MINUTELY, M, lost
+
+RECENT = [failed(6 * M), failed(7 * M)]
+CANCELLED_RERUN = failed(BETWEEN, rerun_of=M, error=CANCELLED_PREFIX + "ann")
+
+MOVES = {
+    "failure": ([failed(M)], {}, [(M, "failed")]),
+    "failure that is listed already": ([failed(M)], {"lost": [lost(1, 1)]}, [(M, "missed")]),
+    "cancelled rerun of a lost slot": ([CANCELLED_RERUN], {"lost": [lost(1, 1)]}, [(M, "cancelled")]),
+    "cancelled rerun of a slot that is not missing": ([CANCELLED_RERUN], {}, []),
+    "extra run": ([EXTRA], {}, []),
+    "deleted run of a slot": ([], {"failures": [M, 6 * M, 7 * M]}, [(M, "failed")]),
+    "deleted run between slots": ([], {"failures": [BETWEEN, 6 * M, 7 * M]}, []),
+}
+
+
+def facts_after_move(found, history_size):
+    changes, dropped = old_failures.move(found, history_size, MINUTELY)
+    assert dropped == []
+    return with_changes(found.state, changes).facts
+
+
+@pytest.mark.parametrize("case", MOVES)
+def test_old_failure_is_listed_once_and_only_if_its_work_is_missing(case):
+    old_runs, metadata, listed = MOVES[case]
+    facts = facts_after_move(review(*old_runs, *RECENT, **metadata), history_size=3)
+    assert [(span.first_ms, span.reason) for span in facts.missing_ranges] == listed
+    assert facts.failure_slots == [6 * M, 7 * M]
+
+
+def test_job_without_a_history_moves_every_failure():
+    found = review(failed(M))
+    assert old_failures.need_moving(found.state, 0)
+    changes, _ = old_failures.move(found, 0, MINUTELY)
+    assert (changes["failures"], changes["lost"]) == (None, [lost(1, 1, "failed")])
