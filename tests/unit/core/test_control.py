@@ -230,3 +230,14 @@ def test_single_instance_scans_in_every_minute(share, start_ms):
         before = a.overdue_scans
         world.advance(MINUTE_MS)
         assert a.overdue_scans == before + 1
+
+
+def test_cancellation_brings_forward_only_the_heartbeat_of_its_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = polling_instance(world, every=10, overlap="allow", lease=600, heartbeat=100)
+    a.add(spec("other", every=20, catch_up=0, lease=600, heartbeat=100))
+    world.advance(20_100)
+    world.store.cancel("job", from_ms(START_MS + 20_000))
+    world.advance(4_000)
+    assert [(sent.job, sent.body.slot_ms) for sent in world.sent("heartbeat")] == [("job", START_MS + 20_000)]

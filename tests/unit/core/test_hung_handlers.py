@@ -5,7 +5,7 @@ import collections
 import pytest
 
 from leaselib._core.attempts.leases import TOO_MANY_HUNG
-from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
+from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, locked, running_attempt
 from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
@@ -125,3 +125,11 @@ def test_cancellation_that_arrives_after_the_hang_does_not_count_the_handler_twi
     assert a.coordinator.instance.hung_handlers == {"job": 1}
     world.advance(1_000)
     assert not a.coordinator.instance.hung_handlers
+
+
+def test_handler_that_has_ended_does_not_count_as_hung_after_a_late_cancellation():
+    world, a, _ = running_attempt(Work(HEARTBEAT_MS + 50))
+    world.store.cancel("job")
+    world.inject(Delivery(back_ms=100, error=locked(), affects=lambda request: request.kind == "finish"))
+    world.advance(HEARTBEAT_MS + LEASE_MS + 1_000)
+    assert (a.events("lost"), a.coordinator.instance.hung_handlers) == ([], {})

@@ -199,3 +199,12 @@ def test_manual_run_does_not_overtake_a_slot_whose_claim_has_failed():
     a.run_now()
     world.advance(5_000)
     assert (a.manual_outcomes, a.summary("start")) == (["overlap"], [("start", "scheduled")])
+
+
+def test_manual_run_does_not_take_the_place_of_a_slot_in_the_same_millisecond():
+    world = World()
+    a = world.instance(without_catch_up(overlap="allow", jitter=2))
+    world.advance(SLOT_MS - START_MS)
+    a.run_now()
+    world.advance(3_000)
+    assert [(e.reason, e.slot_ms) for e in a.events("start")] == [("manual", SLOT_MS + 1), ("scheduled", SLOT_MS)]

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib._core.claims.slots import RETRY_MS
-from leaselib._model.metadata import RunRequest, run_requests_of
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest, run_requests_of
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
@@ -15,7 +15,7 @@ from tests.support.core_scenarios import (
     running_attempt,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Work, World, lost_response, spec
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
 POLL_MS = 3_000
 
@@ -155,3 +155,58 @@ def test_request_passes_its_turn_to_a_slot_that_is_no_longer_held():
     request_run(world)
     world.advance(15_000)
     assert [(event.job, event.slot_ms) for event in a.events("start")] == [("first", START_MS), ("job", SLOT_MS)]
+
+
+def queue_rerun(world, instance):
+    request_run(world, "queued", QUEUED_DEADLINE_MS - world.store_ms, rerun_of_ms=START_MS - MINUTE_MS)
+    instance.decide(lambda _: instance.coordinator.refresh_job("job"))
+
+
+def test_request_waits_until_the_slots_of_a_downtime_are_recorded():
+    world = World()
+    first = world.instance(spec(), name="first")
+    world.advance(1_000)
+    first.kill()
+    world.advance(3 * MINUTE_MS)
+    request_run(world)
+    a = world.instance(spec())
+    world.advance(2_000)
+    assert a.summary("skip", "start") == [("skip", "missed"), ("start", "catch-up"), ("start", "manual")]
+
+
+def test_rerun_waits_while_a_slot_is_left_to_older_instances():
+    world = World()
+    first = world.instance(spec(), name="first")
+    world.advance(1_000)
+    first.kill()
+    world.advance(MINUTE_MS)
+    a = world.instance(without_catch_up(max_late=5))
+    world.advance(100)
+    queue_rerun(world, a)
+    world.advance(6_000)
+    assert a.summary("skip", "start") == [("skip", "missed"), ("start", "manual")]
+
+
+def test_repair_of_a_covering_job_ends_the_jitter_of_a_due_slot():
+    world = World()
+    a = world.instance(without_catch_up(jitter=20, covers_missed=True), share=1.0)
+    world.advance(MINUTE_MS + 1_000)
+    queue_rerun(world, a)
+    world.advance(100)
+    assert world.run(SLOT_MS).status == "success"
+
+
+def test_rerun_that_is_in_flight_is_not_withdrawn_for_a_caller():
+    world = World()
+    world.work = lambda instance, attempt: Work(1_000)
+    a = world.instance(hourly("other"), without_catch_up(every=3_600, covers_missed=True), workers=1)
+    world.advance(100)
+    queue_rerun(world, a)
+    world.advance(800)
+    world.inject(Delivery(back_ms=200), times=1)  # The worker becomes free during this batch.
+    a.decide(lambda _: a.coordinator.refresh_job("other"))
+    world.advance(150)
+    request_run(world)
+    a.decide(lambda _: a.coordinator.refresh_job("job"))  # The next batch has this query, and then the rerun's claim.
+    world.advance(5_000)
+    assert (a.events("interrupted"), [event.job for event in a.events("success")]) == ([], ["other", "job", "job"])

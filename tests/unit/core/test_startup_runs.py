@@ -2,10 +2,12 @@
 
 import pytest
 
+from leaselib import At
 from leaselib._core.claims.startup import RECHECK_MS
 from leaselib._core.shard import MAX_HUNG_HANDLERS
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import create_finished_run, hourly, without_catch_up
+from tests.support.core_scenarios import LEASE_MS, create_dead_run, create_finished_run, hourly, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
@@ -108,3 +110,44 @@ def test_run_waits_for_a_live_run_only_if_they_must_not_overlap(world, overlap, 
     assert len(manual_claims) == (0 if waits else 1)
     world.advance(20_000)
     assert [event.reason for event in b.events("start")] == ["manual"]
+
+
+@pytest.mark.parametrize("kind", ["states", "update_metadata", "claim"])
+@pytest.mark.parametrize("transient", [False, True])
+def test_error_of_the_job_is_retried_only_if_it_is_transient(world, kind, transient):
+    error = StoreError("refused", transient=transient, job="job")
+    world.inject(Delivery(error=error), kind, times=1)
+    a = world.instance(on_start())
+    world.advance(10 * RECHECK_MS)
+    expected = ("start", world.now_ms - 10 * RECHECK_MS, None)
+    if not transient:
+        expected = ("skip", expected[1], "refused")
+    assert [(event.name, event.slot_ms, event.error) for event in a.events("start", "skip")] == [expected]
+
+
+@pytest.mark.parametrize("error", [None, StoreError("malformed", job="job")])
+@pytest.mark.parametrize("change", ["stop", "remove"])
+def test_run_is_dropped_silently_if_its_job_ends_while_it_is_read(world, change, error):
+    world.inject(Delivery(back_ms=100, error=error), "states")
+    a = world.instance(on_start())
+    world.advance(50)
+    getattr(a, change)()
+    world.advance(2 * RECHECK_MS)
+    assert (a.events("start", "skip"), world.sent("update_metadata")) == ([], [])
+
+
+def test_run_yields_to_the_takeover_of_a_dead_run(world):
+    create_dead_run(world, world.now_ms)
+    world.advance(LEASE_MS + 1)
+    a = world.instance(on_start(jitter=3, overlap="allow"), share=1.0)
+    world.advance(5 * RECHECK_MS)
+    assert a.summary("start") == [("start", "takeover")]
+
+
+@pytest.mark.parametrize(("age_ms", "waits"), [(500, True), (60_000, False)])
+def test_run_waits_for_the_last_slot_of_a_schedule_while_another_instance_may_claim_it(world, age_ms, waits):
+    a = world.instance(on_start(max_late=0.1)._replace(schedule=At(from_ms(world.now_ms - age_ms))))
+    world.advance(10)
+    assert a.summary("start") == ([] if waits else [("start", "manual")])
+    world.advance(2 * RECHECK_MS)
+    assert a.summary("start") == [("start", "manual")]

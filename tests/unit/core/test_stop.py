@@ -77,3 +77,22 @@ def test_stop_immediately_resends_a_finish_that_awaits_a_retry(error):
     world.advance(0)
     assert a.summary(*END_EVENTS) == [("success", None)]
     assert a.coordinator.is_drained()
+
+
+def test_error_that_is_final_fails_the_run_instead_of_handing_it_over():
+    world, a, attempt = running_attempt(Work(600_000, abort_delay_ms=10))
+    attempt.ending.error_is_final = True
+    a.stop()
+    world.advance(100)
+    assert (a.summary(*END_EVENTS), world.run(START_MS).status) == ([("failed", None)], "failed")
+
+
+@pytest.mark.parametrize("check", [Delivery(back_ms=1_000), Delivery(error=locked())], ids=["slow", "fails"])
+def test_release_is_reported_once_although_the_run_cannot_be_read_before_the_stop_timeout(check):
+    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=10))
+    world.inject(check, "get")
+    a.stop()
+    world.advance(100)
+    a.abandon()
+    world.advance(2_000)
+    assert [(event.name, event.handed_over) for event in a.events(*END_EVENTS)] == [("interrupted", True)]

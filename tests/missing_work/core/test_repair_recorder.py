@@ -1,0 +1,49 @@
+"""Recording repairs and late successes while reads fail and other writers interfere."""
+
+import pytest
+
+from leaselib._model.metadata import QUEUED_DEADLINE_MS
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import fail_requests, locked, running_attempt, without_catch_up
+from tests.support.harness import START_MS, Delivery, Work, World, spec
+
+
+@pytest.mark.parametrize(
+    ("error", "is_recorded"),
+    [(StoreError("malformed", job="job"), True), (locked(), False), (StoreError("wrong password"), False)],
+    ids=["malformed run", "locked job", "outage"],
+)
+def test_ended_rerun_is_recorded_without_its_run_only_if_that_is_malformed(error, is_recorded):
+    world = World()
+    ended = [QUEUED_DEADLINE_MS, START_MS - 5, START_MS - 60_000]
+    world.store.send_request(UpdateJobMetadata.of("job", {"request:id": ended}))
+    fail_requests(world, error, lambda request: request.kind == "get")
+    world.instance(without_catch_up())
+    world.advance(31_000)
+    assert ("request:id" not in world.metadata()) == is_recorded
+
+
+def closed_run_that_is_about_to_return():
+    world, a, _ = running_attempt(Work(20_000), max_runtime=1, lease=6)
+    world.instance(spec(every=3_600, max_attempts=1, lease=6), name="b")
+    world.advance(19_999)
+    assert world.metadata()["failures"] == [START_MS]
+    return world, a
+
+
+def test_late_success_is_recorded_although_another_failure_arrives_meanwhile():
+    world, a = closed_run_that_is_about_to_return()
+    world.inject(Delivery(out_ms=100), "update_metadata", times=1)
+    world.advance(50)
+    world.store.send_request(UpdateJobMetadata.of("job", {"failures": [START_MS, START_MS + 5]}))
+    world.advance(1_000)
+    assert world.metadata()["failures"] == [START_MS + 5]
+    assert sum("needs no rerun" in warning for warning in a.warnings) == 1
+
+
+def test_slot_stays_listed_if_the_job_cannot_be_read_after_its_late_success():
+    world, a = closed_run_that_is_about_to_return()
+    fail_requests(world, locked(), lambda request: request.kind == "states")
+    world.advance(1_000)
+    assert (world.metadata()["failures"], a.warnings) == ([START_MS], [])

@@ -1,0 +1,91 @@
+"""Loading the state of jobs while they are removed, while queries fail and while batches are full."""
+
+import pytest
+
+from leaselib import At
+from leaselib._core import Timing
+from leaselib._core.io import outbox
+from leaselib._core.jobs import loading
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up
+from tests.support.harness import START_MS, Delivery, Work, World, transient_error
+
+
+class FailedAsAWhole(Delivery):
+    """Fails a query for several jobs with a single error."""
+
+    def failed_response(self, request, error, response):
+        return error
+
+
+def reload(instance, name="job"):
+    instance.decide(lambda _: instance.coordinator.refresh_job(name))
+
+
+def test_query_that_does_not_fit_into_a_batch_is_not_replaced_by_the_next(monkeypatch):
+    monkeypatch.setattr(outbox, "MAX_QUEUED_PER_BATCH", 1)
+    monkeypatch.setattr(loading, "MAX_JOBS_PER_QUERY", 1)
+    world = World()
+    a = world.polling_instance(*map(hourly, "xyz"))
+    world.advance(100)
+    assert [event.job for event in a.events("start")] == ["x", "y", "z"]
+
+
+def test_retry_for_a_job_that_was_removed_sends_nothing():
+    world = World()
+    fail_requests(world, locked(), lambda request: request.kind == "states")
+    a = world.instance(hourly())
+    world.advance(1_000)
+    a.remove()
+    world.advance(15_000)
+    assert len(world.sent("states")) == 1
+
+
+def test_query_that_fails_because_of_one_job_is_repeated_after_a_delay():
+    world = World()
+    world.inject(FailedAsAWhole(error=locked()), "states", times=1)
+    a = world.instance(hourly())
+    world.advance(2_000)
+    assert [at_ms - START_MS for at_ms, event in a.emitted if event.name == "start"] == [Timing.request_retry_ms]
+
+
+def test_jobs_are_loaded_as_soon_as_their_shard_is_back():
+    world = World()
+    world.inject(Delivery(error=transient_error("node is down"), shard_error=True), "states", times=1)
+    a = world.instance(*map(hourly, "xyz"), shard="node")
+    world.advance(500)
+    assert (a.events("store_error"), len(world.sent("states"))) == ([], 2)
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_deleted_job_stays_loaded_only_while_its_run_needs_a_takeover(has_ended):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    world.store.put_job("job", "send", At(from_ms(START_MS)))
+    runner = world.instance(name="runner")
+    runner.add_handler()
+    world.advance(100)
+    runner.kill()
+    world.store.delete_job("job")
+    busy = world.instance(hourly("other"), workers=1)
+    busy.add_handler()
+    world.advance(LEASE_MS + 2_000)
+    claim = busy.coordinator.jobs["job"].takeovers[START_MS]
+
+    world.store.pause(handler="send")  # This concerns only new runs.
+    world.advance(2_000)
+    if has_ended:
+        finish_run(world, START_MS)
+    reload(busy)
+    world.advance(10)
+    assert ("job" in busy.coordinator.jobs, claim.withdrawn) == (not has_ended, has_ended)
+
+
+def test_manual_run_does_not_wait_for_a_job_that_cannot_be_loaded():
+    world = World()
+    fail_requests(world, locked(), lambda request: request.kind == "states")
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    a.run_now()
+    world.advance(500)
+    assert a.manual_outcomes == ["won"]

@@ -1,0 +1,48 @@
+"""The poll for run requests, when they fill several pages."""
+
+import pytest
+
+from leaselib._core import Timing
+from leaselib._core.jobs import request_poll
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
+from leaselib._model.requests import UpdateJobMetadata
+from tests.support.core_scenarios import hourly, without_catch_up
+from tests.support.harness import Work, World
+
+POLL_MS = Timing.action_poll_interval_ms
+
+
+@pytest.fixture
+def world(monkeypatch):
+    monkeypatch.setattr(request_poll, "PAGE_SIZE", 2)
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    return world
+
+
+def queue_runs(world, names):
+    for name in names:
+        world.store.send_request(UpdateJobMetadata.of(name, {"request:id": RunRequest(QUEUED_DEADLINE_MS).to_json()}))
+
+
+def pages(world):
+    return [sent.body.offset for sent in world.sent("find_jobs") if sent.body.index_name == "requested"]
+
+
+def test_idle_instance_pages_quickly_past_the_requests_of_other_programs(world):
+    a = world.polling_instance(without_catch_up("z"))
+    world.advance(1_000)
+    queue_runs(world, "abcdefz")
+    world.advance(2 * POLL_MS)
+    assert [event.job for event in a.events("start")] == ["z"]
+
+
+@pytest.mark.parametrize(("names", "offsets", "reloads"), [("x", [0, 0, 0, 0], 4), ("xyz", [0, 0, 2, 2], 0)])
+def test_busy_instance_reads_a_page_per_round_and_reloads_only_a_short_queue(world, names, offsets, reloads):
+    world.polling_instance(hourly("long"), *(without_catch_up(name) for name in names), workers=1)
+    world.advance(1_000)
+    queue_runs(world, names)
+    world.advance(3 * POLL_MS)
+    world.requests.clear()
+    world.advance(4 * POLL_MS)
+    assert (sorted(pages(world)), len(world.sent("states"))) == (offsets, reloads)

@@ -1,0 +1,104 @@
+"""Recording and explaining the slots that an instance gives up."""
+
+import pytest
+
+from leaselib import Every
+from leaselib._core import InstanceState, Timing, WorkerCapacity
+from leaselib._model.missing.ranges import NEEDS_NO_RERUN
+from leaselib.errors import StoreError
+from tests.support.core_scenarios import MINUTE_MS, without_catch_up
+from tests.support.harness import START_MS, Delivery, World, spec
+
+
+class WithoutMetadata(Delivery):
+    """Shows jobs as a store without job records does."""
+
+    def execute(self, store, request):
+        response = super().execute(store, request)
+        return [state._replace(metadata={}) for state in response] if request.kind == "states" else response
+
+
+def instance_without_metadata(world):
+    world.inject(WithoutMetadata())
+    state = InstanceState("a", WorkerCapacity(4), Timing().without_control(), keeps_metadata=False)
+    return world.instance(without_catch_up(), workers=state)
+
+
+def after_downtime(*, paused=False):
+    """Return a world whose job has had no instance for three slots."""
+    world = World()
+    first = world.polling_instance(spec(), name="first")
+    world.advance(2_000)
+    if paused:
+        world.store.pause("job")
+    first.kill()
+    world.advance(3 * MINUTE_MS)
+    if paused:
+        world.store.resume("job")
+    return world
+
+
+def test_store_without_metadata_is_not_told_of_missed_slots():
+    world = World()
+    a = instance_without_metadata(world)
+    world.advance(1_000)
+    a.freeze(3 * MINUTE_MS)
+    world.advance(3 * MINUTE_MS + 1_000)
+    assert a.summary("skip", "start") == [("skip", "missed"), ("start", "scheduled")]
+    assert world.sent("update_metadata") == []
+
+
+@pytest.mark.parametrize(("transient", "delay_ms"), [(True, 1_000), (False, 30_000)])
+def test_failed_update_is_repeated_later_if_the_error_needs_an_operator(transient, delay_ms):
+    world = after_downtime()
+    world.inject(Delivery(error=StoreError("refused", transient=transient, job="job")), "update_metadata", times=1)
+    a = world.instance(spec())
+    world.advance(31_000)
+    first, second = world.sent("update_metadata", "a")
+    assert (second.sent_ms - first.sent_ms, a.summary("skip")) == (delay_ms, [("skip", "missed")])
+
+
+@pytest.mark.parametrize("change", ["stop", "remove"])
+def test_slot_is_not_claimed_if_the_job_has_ended_while_its_skips_were_recorded(change):
+    world = after_downtime()
+    world.inject(Delivery(back_ms=100), "update_metadata")
+    a = world.instance(spec())
+    world.advance(50)
+    getattr(a, change)()
+    world.advance(1_000)
+    assert (a.summary("skip"), world.sent("claim", "a")) == ([("skip", "missed")], [])
+
+
+@pytest.mark.parametrize(("paused", "expected"), [(False, ("missed", NEEDS_NO_RERUN)), (True, ("paused", None))])
+def test_next_success_is_said_to_cover_only_lost_slots(paused, expected):
+    world = after_downtime(paused=paused)
+    a = world.instance(spec(covers_missed=True))
+    world.advance(100)
+    assert [(event.reason, event.error) for event in a.events("skip")] == [expected]
+
+
+def test_data_loss_does_not_explain_a_slot_that_was_missed_after_it():
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    world.reset_store()
+    world.advance(15_000)
+    a.freeze(3 * MINUTE_MS)
+    world.advance(3 * MINUTE_MS + 1_000)
+    assert a.summary("store_error") == [("store_error", "reset")]
+    assert [(event.reason, event.error) for event in a.events("skip")] == [("missed", None)]
+
+
+def test_data_loss_does_not_explain_the_missed_slots_of_a_stored_job():
+    world = World()
+    a = world.instance(without_catch_up("other"))
+    world.advance(1_000)
+    world.reset_store()
+    world.advance(15_000)
+    world.store_offset_ms = -10 * MINUTE_MS  # The job is put as a restored backup has it: due before the loss.
+    world.store.put_job("job", "send", Every(60))
+    world.store_offset_ms = 0
+    a.add_handler()
+    world.advance(1_000)
+    assert a.summary("store_error") == [("store_error", "reset")]
+    assert [(event.slot_ms, event.error) for event in a.events("skip")] == [(START_MS - 9 * MINUTE_MS, None)]

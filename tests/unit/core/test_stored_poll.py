@@ -1,0 +1,138 @@
+"""The polls for stored jobs, when they span pages, shards, a stop or a change of the clock."""
+
+from leaselib import At, Every
+from leaselib._core.jobs import due_scan, stored_poll
+from leaselib._core.jobs.stored_rewind import StoredJobRewind
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import LEASE_MS, MINUTE_MS, hourly, without_catch_up
+from tests.support.harness import START_MS, Delivery, Work, World
+
+
+def world_with_due_jobs(count, handler="send"):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    for number in range(count):
+        world.store.put_job(f"job{number}", handler, At(from_ms(START_MS)))
+    return world
+
+
+def worker(world, *specs, handlers=("send",), **options):
+    instance = world.instance(*specs, **options)
+    for handler in handlers:
+        instance.add_handler(handler)
+    return instance
+
+
+def due_pages(world):
+    return [sent for sent in world.sent("find_jobs") if sent.body.index_name == "due"]
+
+
+def loaded(world):
+    return [name for sent in world.sent("states") for name in sent.body.jobs]
+
+
+def test_no_further_page_is_read_after_a_stop(monkeypatch):
+    monkeypatch.setattr(due_scan, "PAGE_SIZE", 2)
+    world = world_with_due_jobs(5)
+    world.inject(Delivery(back_ms=100), "find_jobs")
+    a = worker(world)
+    world.advance(50)
+    a.stop()
+    world.advance(1_000)
+    assert len(due_pages(world)) == 1
+
+
+def test_backlog_is_not_scanned_again_after_a_stop():
+    world = world_with_due_jobs(20)
+    a = worker(world, workers=1)
+    world.advance(100)
+    world.requests.clear()
+    a.stop()
+    world.advance(100)
+    assert due_pages(world) == []
+
+
+def test_backlog_is_not_scanned_again_while_the_shards_of_its_jobs_are_looked_up():
+    world = world_with_due_jobs(20)
+    worker(world, workers=1, shard="node")
+    world.advance(100)
+    assert (len(due_pages(world)), len(loaded(world))) == (1, due_scan.MIN_WAITING_PER_WORKER)
+
+
+def test_job_whose_name_is_taken_by_a_job_in_code_is_not_loaded_in_every_round():
+    world = world_with_due_jobs(1)
+    worker(world, without_catch_up("job0"))
+    world.advance(100)
+    world.requests.clear()
+    world.advance(5_000)
+    assert loaded(world) == []
+
+
+def test_job_in_code_withdraws_the_claim_of_a_loaded_job_of_its_name():
+    world = World()
+    world.store.put_job("job", "send", At(from_ms(START_MS + 2_000)))
+    a = worker(world)
+    world.advance(1_000)
+    assert "job" in a.coordinator.jobs
+    a.add(without_catch_up())
+    world.advance(2_000)
+    assert world.sent("claim") == []
+
+
+def test_pause_of_a_handler_reloads_only_its_own_jobs():
+    world = world_with_due_jobs(0)
+    worker(world, hourly("long"), handlers=("send", "sync"), workers=1)
+    world.advance(100)
+    for handler in ("send", "sync"):
+        world.store.put_job(f"{handler}-job", handler, At(from_ms(START_MS)))
+    world.advance(2_000)
+    world.requests.clear()
+    world.store.pause(handler="send")
+    world.advance(2_000)
+    assert set(loaded(world)) == {"send-job"}
+
+
+def test_dead_run_is_found_behind_a_full_page_of_those_of_other_handlers(monkeypatch):
+    monkeypatch.setattr(stored_poll, "PAGE_SIZE", 2)
+    world = world_with_due_jobs(2, "other")
+    runner = worker(world, handlers=("other", "send"), name="runner")
+    backup = worker(world, name="backup", start=False)
+    world.advance(100)
+    world.store.put_job("last", "send", At(from_ms(START_MS)))
+    world.advance(2_000)
+    runner.kill()
+    world.advance(LEASE_MS)
+    backup.start()
+    world.advance(3_000)
+    assert [(event.job, event.reason) for event in backup.events("start")] == [("last", "takeover")]
+
+
+def test_page_of_an_earlier_pass_does_not_end_the_pass_after_a_second_step_of_the_clock():
+    world = World()
+    world.store.put_job("job", "send", Every(60))
+    a = worker(world)
+    world.advance(100)
+    rewind = StoredJobRewind(a.coordinator.instance)
+    rewind.begin(START_MS + 5 * MINUTE_MS)
+    a.decide(lambda _: rewind.step())
+    rewind.begin(START_MS)
+    world.advance(10)
+    a.decide(lambda _: rewind.step())
+    world.advance(10)
+    assert loaded(world) == ["job"]
+
+
+def test_rescan_that_is_due_during_a_scan_follows_it(monkeypatch):
+    monkeypatch.setattr(due_scan, "PAGE_SIZE", 2)
+    world = world_with_due_jobs(3)
+    a = world.instance()
+    world.advance(100)
+    for name in ("job0", "job1"):
+        a.coordinator.instance.set_aside.add(name, a.boot_ms)
+    scan = due_scan.DueScan(a.coordinator.instance, "send")
+    a.decide(scan.start_round)
+    scan.start_round(a.boot_ms + due_scan.RESCAN_INTERVAL_MS)
+    world.advance(due_scan.RESCAN_INTERVAL_MS)
+    a.decide(scan.start_round)
+    world.advance(10)
+    assert [sent.body.offset for sent in due_pages(world)] == [0, 2, 0, 2]
