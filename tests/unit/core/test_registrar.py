@@ -20,8 +20,10 @@ def test_instance_does_not_keep_registering_a_job_whose_record_is_malformed():
 def test_registration_is_repeated_after_an_outage_with_a_permanent_error():
     world = World()
     world.inject(Delivery(error=StoreError("wrong password")), "update_metadata", times=1)
-    world.polling_instance(without_catch_up())
-    world.advance(35_000)
+    a = world.polling_instance(without_catch_up())
+    world.advance(5_000)
+    assert a.coordinator.instance.report().registering
+    world.advance(30_000)
     assert registry.schedule_in_code(world.metadata()) == "every 1 min"
 
 

@@ -189,7 +189,7 @@ def test_rerun_waits_while_a_slot_is_left_to_older_instances():
 
 def test_repair_of_a_covering_job_ends_the_jitter_of_a_due_slot():
     world = World()
-    a = world.instance(without_catch_up(jitter=20, covers_missed=True), share=1.0)
+    a = world.polling_instance(without_catch_up(jitter=20, covers_missed=True), share=1.0)
     world.advance(MINUTE_MS + 1_000)
     queue_rerun(world, a)
     world.advance(100)

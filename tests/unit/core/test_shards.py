@@ -13,7 +13,7 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, hourly, locked, without_catch_up
-from tests.support.harness import START_MS, Delivery, Work, World, transient_error
+from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
 
 SHARD_DOWN = Delivery(back_ms=10, error=transient_error("node is down"), shard_error=True)
 
@@ -72,7 +72,7 @@ def test_shard_whose_handler_is_at_its_limit_keeps_no_worker_from_another():
 def test_long_outage_of_one_shard_counts_as_downtime_for_its_jobs():
     world = World()
     slow_scans = {"lease": 600, "heartbeat": 100}
-    once = hourly()._replace(schedule=At(from_ms(SLOT_MS)), options=without_catch_up(catch_up=90, **slow_scans).options)
+    once = spec(**slow_scans)._replace(schedule=At(from_ms(SLOT_MS)))
     first, _ = two_shards(world, [], [without_catch_up("other", every=3_600, **slow_scans)])
     first.add(once)
     world.advance(MINUTE_MS - 10)

@@ -142,6 +142,7 @@ def test_run_yields_to_the_takeover_of_a_dead_run(world):
     a = world.instance(on_start(jitter=3, overlap="allow"), share=1.0)
     world.advance(5 * RECHECK_MS)
     assert a.summary("start") == [("start", "takeover")]
+    assert [request.body.reason for request in world.sent("claim")] == ["takeover"]
 
 
 @pytest.mark.parametrize(("age_ms", "waits"), [(500, True), (60_000, False)])
