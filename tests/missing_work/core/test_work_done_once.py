@@ -232,11 +232,11 @@ def test_dismissed_one_off_is_not_rerun_in_bulk(ending):
 
 
 @pytest.mark.parametrize(
-    ("failures", "minutes", "calls_of_the_repair"),
-    [(3, 60, 1), (2, 60, 0), (3, 7, 1)],
-    ids=["gave up", "succeeded", "still trying"],
+    ("failures", "minutes", "listed", "named"),
+    [(3, 60, 3, 2), (2, 60, 2, 2), (3, 7, 2, 1), (3, 2, 1, 0)],
+    ids=["gave up", "succeeded", "still trying", "one try"],
 )
-def test_tries_of_a_one_off_that_becomes_recurring_are_one_piece_of_work(failures, minutes, calls_of_the_repair):
+def test_one_off_that_becomes_recurring_names_its_earlier_tries(caplog, failures, minutes, listed, named):
     scheduler = Scheduler("memory://")
     calls = []
 
@@ -251,7 +251,20 @@ def test_tries_of_a_one_off_that_becomes_recurring_are_one_piece_of_work(failure
     with Simulation(scheduler, raise_errors=False) as simulation:
         scheduler.put_job("job", "remind", At(simulation.now + timedelta(minutes=1)))
         simulation.advance(minutes=minutes)
+        caplog.clear()
         scheduler.put_job("job", "remind", Cron("0 9 * * *"))
         simulation.advance(minutes=1)
         (job,) = overview(simulation.store)
-    assert (len(job.failed_slots), list(job.lost)) == (calls_of_the_repair, [])
+    assert len(job.failed_slots) == listed
+    assert [slot for slot in calls if f"{slot:%H:%M:%S}" in caplog.text] == calls[:named]
+
+
+def test_failed_slots_are_listed_again_after_a_time_as_a_one_off():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail")(lambda ctx: 1 / 0)
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        scheduler.put_job("job", "mail", Cron("0 9 * * *"))
+        simulation.advance(days=3)
+        scheduler.put_job("job", "mail", At(simulation.now + timedelta(hours=2)))
+        scheduler.put_job("job", "mail", Cron("0 9 * * *"))
+        assert len(overview(simulation.store)[0].failed_slots) == 3

@@ -11,7 +11,7 @@ from leaselib._model.registry import StoredDefinition
 from leaselib._operations import action
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.dismissing import plan_dismissal
-from leaselib._operations.put_planning import keep_exact_time, only_delays_the_start, plan_delete, plan_put
+from leaselib._operations.put_planning import keep_exact_time, only_moves_the_start, plan_delete, plan_put
 from leaselib._operations.schedule_input import parse_schedule_input
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._util.clock import from_ms
@@ -188,4 +188,4 @@ def test_start_that_is_put_off_loses_no_slot_unless_a_second_one_has_come(script
     [(stored_job(), NOW), (stored_job(due=NOW), None), (stored_job(text="Custom()", due=NOW - 1), NOW)],
 )
 def test_start_is_not_merely_delayed_if_either_first_slot_is_unknown(state, new_due_ms):
-    assert not only_delays_the_start(state, new_due_ms, NOW)
+    assert not only_moves_the_start(state, new_due_ms, NOW)
