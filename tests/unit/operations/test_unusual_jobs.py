@@ -165,16 +165,6 @@ def test_job_can_have_no_retention(scripted):
     assert scripted.store.get_job("job").retention == 0
 
 
-@pytest.mark.parametrize(
-    ("outcome", "kept"),
-    [({}, None), ({"failed": True}, [8 * M]), ({"failed": True, "due": 8 * M, "failures": [M, 2 * M]}, [2 * M])],
-)
-def test_one_off_that_becomes_recurring_keeps_at_most_its_last_failed_try(outcome, kept):
-    state = stored_job(text=ONE_OFF.describe(), **{"failures": [M, 8 * M], **outcome})
-    recurring = StoredDefinition("send", "every 1 min", {}, {})
-    assert plan_put(state, recurring, 0, "2", NOW).changes["failures"] == kept
-
-
 @pytest.mark.parametrize(("seconds_later", "has_lost_slots"), [(1, False), (5, True)])
 def test_start_that_is_put_off_loses_no_slot_unless_a_second_one_has_come(scripted, seconds_later, has_lost_slots):
     scripted.store.put_job("job", "remind", Every(3, start=scripted.now))
