@@ -66,6 +66,7 @@ def test_wait_is_bounded(start_job, monkeypatch):
     until(lambda: is_reached(limit, 10))
 
 
+@pytest.mark.long  # The `test` group has no uvicorn.
 @pytest.mark.parametrize("limit", [10, None])
 def test_standalone_uvicorn_serves_until_the_job_has_ended(start_job, limit):
     uvicorn = pytest.importorskip("uvicorn")
