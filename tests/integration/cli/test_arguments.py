@@ -1,9 +1,10 @@
 """Help, argument parsing, usage errors and opening the store."""
 
-import importlib
 import re
+import runpy
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -266,7 +267,7 @@ def test_help_works_without_docstrings(cli, monkeypatch):
 
 def test_importing_the_main_module_runs_no_command(monkeypatch, capsys):
     monkeypatch.setattr("sys.argv", ["leaselib", "--version"])
-    importlib.import_module("leaselib.__main__")
+    runpy.run_path(str(Path(leaselib.__file__).with_name("__main__.py")), run_name="imported")
     assert capsys.readouterr() == ("", "")
 
 

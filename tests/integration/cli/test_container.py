@@ -236,6 +236,7 @@ def test_forwarded_ctrl_c_counts_once(monkeypatch):
 
 def test_probe_responds_on_a_machine_without_ipv6(monkeypatch):
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
+    monkeypatch.delattr(socket, "IPV6_V6ONLY", raising=False)  # Setting up an IPv6 socket then fails.
     port = free_port()
     with liveness_probe(port, lambda: Health(started=True)):
         assert probe(port) == (200, "ok\n")

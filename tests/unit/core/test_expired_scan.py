@@ -164,7 +164,7 @@ def test_first_scan_finds_a_lease_that_expired_during_a_long_outage():
     assert a.summary("start") == [("start", "takeover")]
 
 
-def test_waiting_slot_that_overlapped_a_handed_over_run_is_skipped():
+def test_waiting_slot_that_overlapped_a_handed_over_run_does_not_start():
     world = World()
     world.work = lambda instance, attempt: Work(600_000 if instance.name == "a" else 0, abort_delay_ms=0)
     a = world.instance(spec(jitter=20, catch_up=0), share=0.0)

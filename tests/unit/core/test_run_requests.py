@@ -210,3 +210,25 @@ def test_rerun_that_is_in_flight_is_not_withdrawn_for_a_caller():
     a.decide(lambda _: a.coordinator.refresh_job("job"))  # The next batch has this query, and then the rerun's claim.
     world.advance(5_000)
     assert (a.events("interrupted"), [event.job for event in a.events("success")]) == ([], ["other", "job", "job"])
+
+
+def test_slot_keeps_its_claim_if_no_worker_is_free_to_send_it_early():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(hourly("other"), without_catch_up(jitter=20), share=1.0, workers=1)
+    world.advance(MINUTE_MS + 1_000)
+    job = a.coordinator.jobs["job"]
+    claim = job.next_claim
+    assert not claim.send_now(a.boot_ms)
+    assert job.next_claim is claim
+    assert not claim.withdrawn
+
+
+def test_slot_that_was_given_a_worker_is_not_claimed_after_its_job_is_removed():
+    world = World()
+    a = world.instance(without_catch_up(jitter=20), share=1.0, workers=1)
+    world.advance(MINUTE_MS + 1_000)
+    assert a.coordinator.jobs["job"].next_claim.send_now(a.boot_ms)
+    a.remove()
+    world.advance(1_000)
+    assert (world.sent("claim"), a.free_workers) == ([], 1)

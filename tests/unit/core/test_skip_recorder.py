@@ -7,7 +7,7 @@ from leaselib._core import InstanceState, Timing, WorkerCapacity
 from leaselib._model.missing.ranges import NEEDS_NO_RERUN
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, without_catch_up
-from tests.support.harness import START_MS, Delivery, World, spec
+from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
 class WithoutMetadata(Delivery):
@@ -102,3 +102,25 @@ def test_data_loss_does_not_explain_the_missed_slots_of_a_stored_job():
     world.advance(1_000)
     assert a.summary("store_error") == [("store_error", "reset")]
     assert [(event.slot_ms, event.error) for event in a.events("skip")] == [(START_MS - 9 * MINUTE_MS, None)]
+
+
+def test_store_without_metadata_reports_the_slot_that_an_extra_run_displaces_as_an_overlap():
+    world = World()
+    world.work = lambda instance, attempt: Work(20_000)
+    a = instance_without_metadata(world)
+    world.advance(MINUTE_MS - 10_000)
+    a.run_now()
+    world.advance(30_000)
+    assert a.summary("start") == [("start", "manual")]
+    assert ("skip", "overlap") in a.summary("skip")
+
+
+def test_state_that_arrives_while_skips_are_being_recorded_does_not_record_them_again():
+    world = after_downtime()
+    world.inject(Delivery(out_ms=100), "update_metadata")
+    a = world.instance(spec())
+    world.advance(50)
+    outdated = world.store.job_states(["job"], 1)["job"]
+    a.decide(lambda now_ms: a.coordinator._loader._on_state(outdated, now_ms))
+    world.advance(1_000)
+    assert (len(world.sent("update_metadata", "a")), a.summary("skip")) == (1, [("skip", "missed")])

@@ -136,3 +136,13 @@ def test_rescan_that_is_due_during_a_scan_follows_it(monkeypatch):
     a.decide(scan.start_round)
     world.advance(10)
     assert [sent.body.offset for sent in due_pages(world)] == [0, 2, 0, 2]
+
+
+def test_removal_of_a_name_unloads_the_stored_job_that_has_it():
+    world = World()
+    world.store.put_job("job", "send", At(from_ms(START_MS + 2_000)))
+    a = worker(world)
+    world.advance(1_000)
+    claim = a.coordinator.jobs["job"].next_claim
+    a.remove()
+    assert ("job" in a.coordinator.jobs, claim.withdrawn) == (False, True)

@@ -275,6 +275,7 @@ def test_cancelled_handler_that_outlasts_the_stop_will_not_start_again(caplog):
         until(lambda: app.engine.attempts()[0].abort.reason)
         assert not app.engine.stop(0)
         release.set()
+        until(lambda: not app.engine.cut_off_jobs(), "the end of the handler")
     assert "It will not start again unless you rerun it" in caplog.text
 
 
@@ -287,3 +288,25 @@ def test_forked_child_does_not_wait_for_the_handlers_of_its_parent():
             app.engine.await_late_outcomes()
             assert app.engine.cut_off_jobs() == []
         wait_for.assert_not_called()
+
+
+@pytest.mark.parametrize("is_hung", [False, True])
+def test_stop_awaits_the_outcome_of_a_running_attempt_unless_it_is_hung(is_hung):
+    def ask_once(is_over, _deadline_ms):
+        answers.append(is_over())
+        return True
+
+    answers = []
+    with started() as app:
+        app.run(lambda ctx: ctx.sleep(600))
+        app.wait("start")
+        engine = app.engine
+        with (
+            engine.lock,
+            mock.patch.object(engine.attempts()[0].abort, "hung", is_hung),
+            mock.patch.object(engine._group, "wait_for", ask_once),
+            mock.patch.object(type(*engine.shards.values()), "has_pending_requests", return_value=False),
+        ):
+            engine._wait_for_handlers(0)
+    have_ended, are_outcomes_sent = answers
+    assert have_ended == are_outcomes_sent == is_hung

@@ -235,7 +235,11 @@ def test_output_of_a_command_is_kept_only_with_log_tail(log_tail):
 
 def test_log_tail_works_without_the_last_resort_of_logging(monkeypatch):
     monkeypatch.setattr(logging, "lastResort", None)
-    assert run_once(lambda: logging.getLogger("shop").warning("Charging"), log_tail=5).error is None
+    with started(log_tail=5) as app:
+        app.run(lambda: logging.getLogger("shop").warning("Charging"))
+        assert app.wait("success", "failed").error is None
+        (run,) = app.scheduler.store.runs("job")
+    assert [entry.message for entry in run.logs] == ["Charging"]
 
 
 def test_return_after_another_attempt_has_taken_the_run_counts_as_lost():
