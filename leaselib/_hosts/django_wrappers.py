@@ -107,8 +107,7 @@ class _WrapperKeeper:
             self._added_by_first_connect = added
             return result
         # Most receivers of `connection_created` have now installed their wrappers again. Some do so only once.
-        self._add_execute_wrappers(first.execute_wrappers, present=added.execute_wrappers)
-        self._replace_methods(first.attributes, present=added.attributes)
+        self._repeat_missing(first, added)
         return result
 
     def _state(self) -> _State:
@@ -133,15 +132,20 @@ class _WrapperKeeper:
             else:  # Not at the end, from where an open `with connection.execute_wrapper(...)` will remove its own.
                 self._connection.execute_wrappers.insert(position, wrapper)
 
-    def _replace_methods(self, wanted: dict[str, Any], present: dict[str, Any]) -> None:
-        missing = [name for name in wanted if self._is_method(name) and name not in present]
-        if not missing:
-            return
+    def _repeat_missing(self, first: _State, added: _State) -> None:
+        """Install the wrappers that only the first connect has added, with the attributes that they may need."""
         attributes = vars(self._connection)
-        for name, value in wanted.items():
-            if name in missing:
+        wrapper_count = len(self._connection.execute_wrappers)
+        self._add_execute_wrappers(first.execute_wrappers, present=added.execute_wrappers)
+        has_repeated_any = len(self._connection.execute_wrappers) > wrapper_count
+        for name, value in first.attributes.items():
+            if self._is_method(name) and name not in added.attributes:
                 attributes[name] = value
-            elif not hasattr(type(self._connection), name):  # The wrapper may keep the original method here.
+                has_repeated_any = True
+        if not has_repeated_any:
+            return
+        for name, value in first.attributes.items():
+            if not hasattr(type(self._connection), name):  # Such as a counter, or the original method.
                 attributes.setdefault(name, value)
 
     def _is_method(self, name: str) -> bool:

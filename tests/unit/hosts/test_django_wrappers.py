@@ -102,3 +102,26 @@ def test_connection_that_was_not_watched_is_still_reset():
     connection.connect(trace, tenant="customer")
     initialize_again(connection)
     assert vars(connection) == vars(Connection({}, "default"))
+
+
+@pytest.mark.parametrize("kind", ["execute wrapper", "method"])
+def test_wrapper_returns_with_its_attributes_but_without_those_of_a_job(connections, kind):
+    connection = connections.create_connection("default")
+    connection.set_before = "customer"
+    if kind == "method":
+        connection.connect(cursor=count, queries=0)
+    else:
+        connection.connect(count, queries=0)
+    connection.set_after = connection.queries = "customer"
+    initialize_again(connection)
+    connection.connect()
+    assert connection.queries == 0
+    assert "customer" not in vars(connection).values()
+
+
+def test_attribute_of_the_first_connect_does_not_return_without_a_wrapper(connections):
+    connection = connections.create_connection("default")
+    connection.connect(trace, schema="customer")
+    initialize_again(connection)
+    connection.connect(trace)
+    assert not hasattr(connection, "schema")
