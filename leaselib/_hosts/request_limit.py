@@ -36,3 +36,7 @@ class RequestLimit(int):
 
     def __add__(self, jitter: int) -> RequestLimit:
         return RequestLimit(int(self) + jitter, self._has_work_to_lose)
+
+    def __reduce__(self) -> tuple[type[int], tuple[int]]:
+        """Pickle only the number. A parent that has loaded the application may send its options to its workers."""
+        return int, (int(self),)

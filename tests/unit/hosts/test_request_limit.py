@@ -1,6 +1,7 @@
 """A server's request limit waits for the jobs that would lose work, for a bounded time."""
 
 import asyncio
+import pickle
 import threading
 
 import pytest
@@ -78,3 +79,24 @@ def test_standalone_uvicorn_serves_until_the_job_has_ended(start_job, limit):
         end_job()
         until(lambda: not registry.has_work_to_lose())
         assert asyncio.run(server.on_tick(1)) == (limit is not None)
+
+
+def test_start_while_uvicorn_loads_the_application_postpones_the_limit_before_there_is_a_server(start_job):
+    def create_app():
+        with Scheduler("memory://", handle_sigterm=False):
+            return print
+
+    uvicorn = pytest.importorskip("uvicorn")
+    config = uvicorn.Config(create_app, factory=True, limit_max_requests=10, log_config=None, ws="none")
+    config.load()
+    server = uvicorn.Server(config)
+    end_job = start_job()
+    server.server_state.total_requests = 10
+    assert not asyncio.run(server.on_tick(1))
+    end_job()
+    until(lambda: asyncio.run(server.on_tick(1)))
+
+
+def test_spawned_worker_receives_a_plain_number():
+    limit = pickle.loads(pickle.dumps(request_limit(10)))
+    assert (type(limit), limit) == (int, 10)

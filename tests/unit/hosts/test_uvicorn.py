@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from leaselib._hosts import uvicorn
-from tests.support.fake_hosts import class_of
+from leaselib._hosts.request_limit import RequestLimit
+from tests.support.fake_hosts import call_through, class_of
 
 pytestmark = pytest.mark.usefixtures("fake_host")
 
@@ -34,8 +35,15 @@ def test_shutdown_that_nothing_awaits_is_not_replaced(caplog):
 
 
 def test_second_scheduler_keeps_the_limit_and_so_its_deadline():
-    server = SimpleNamespace(config=SimpleNamespace(limit_max_requests=10))
-    uvicorn.recycle_between_jobs(server, bool)
+    server = class_of("uvicorn.server", handle_exit=lambda self: None)()
+    server.config = SimpleNamespace(limit_max_requests=10)
+    uvicorn.recycle_between_jobs(server.handle_exit, bool)
     limit = server.config.limit_max_requests
-    uvicorn.recycle_between_jobs(server, bool)
+    assert isinstance(limit, RequestLimit)
+    uvicorn.recycle_between_jobs(server.handle_exit, bool)
     assert server.config.limit_max_requests is limit
+
+
+def test_loader_that_is_no_method_of_the_config_costs_a_warning(caplog):
+    call_through("uvicorn.config:load_app", partial(uvicorn.recycle_between_jobs, None, bool))
+    assert "cannot postpone the request limit" in caplog.text
