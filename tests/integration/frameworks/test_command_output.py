@@ -235,6 +235,17 @@ def test_worker_prints_each_record_once_if_only_a_named_logger_has_a_console(
     assert lines == [f"{first} success", "theirs failed", "ours sold"]
 
 
+def test_worker_prints_what_the_console_of_a_named_logger_filters_out(monkeypatch, caplog, capsys):
+    console = logging.StreamHandler()
+    console.addFilter(lambda record: record.levelno < logging.WARNING)
+    with monkeypatch.context() as patch, caplog.at_level(logging.WARNING):
+        patch.setattr(logging.root, "handlers", [])
+        patch.setattr(logging.getLogger("shop"), "handlers", [console])
+        with worker_log(logging.INFO):
+            logging.getLogger("shop.orders").error("not paid")
+    assert capsys.readouterr().err.count("not paid") == 1
+
+
 def test_child_of_ctx_call_does_not_report_that_it_runs_no_jobs(project):
     project.write("program.py", CALL_THAT_STARTS_A_SCHEDULER)
     assert project.run("program.py") == "success\n"
