@@ -243,6 +243,22 @@ def test_deploy_that_adds_a_job_keeps_the_hourly_limit_for_lost_slots(site):
     assert site.subjects == ["rates has lost slots"] * 2
 
 
+@pytest.mark.parametrize("last_loser", ["rates", "report"])
+def test_lost_slots_from_before_and_after_a_deploy_share_one_delayed_alert(site, last_loser):
+    for name in ("rates", "report"):
+        minutes = "0,10,20" if name == last_loser else "0,10"
+        site.scheduler.cron(f"{minutes} * * * *", name=name, catch_up=0)(lambda ctx: None)
+    with site.simulate(instances=1) as simulation:
+        for _ in range(2):
+            site.be_down(minutes=9)
+        site.scheduler.add(lambda ctx: None, Every(days=1), name="new")
+        site.be_down(minutes=9)
+        simulation.advance(hours=3)
+    assert len(site.texts) == 2
+    assert "'rates'" in site.texts[1]
+    assert "'report'" in site.texts[1]
+
+
 @pytest.mark.parametrize(("is_dismissed", "remaining"), [(False, "'rates', 'report'"), (True, "'report'")])
 def test_new_loss_names_a_held_back_one_only_if_it_remains(site, is_dismissed, remaining):
     site.scheduler.cron("0,10 * * * *", name="rates", catch_up=0)(lambda ctx: None)
