@@ -304,6 +304,7 @@ ENTRIES = [*GUNICORN, *UVICORN, *RELOADERS, *UWSGI, *TASK_QUEUES, *CPYTHON]
 UNTESTED = {
     ("FastAPI", "reload"): "It is the documented option, in three functions, of which any one serves.",
     ("uvicorn", "signal.signal"): "A handler that is installed through the event loop looks like the application's.",
+    ("uvicorn", "uvicorn.config"): "It is a documented module. unit/hosts/test_request_limit.py loads through it.",
     ("uWSGI", "atexit"): "It is documented, and nothing shows that uWSGI will not call it.",
     ("uWSGI", "workers"): "It is also an option. unit/process/test_detection.py removes the function.",
     ("mod_wsgi", "process_group"): "It is compiled into Apache's module. unit/process/test_detection.py removes it.",
