@@ -158,7 +158,21 @@ def test_plain_function_that_has_succeeded_since_needs_no_rerun(open_shop, kind,
     assert asks_for_rerun(shop)
     shop.simulation.advance(minutes=10)
     assert (asks_for_rerun(shop), shop.missing) == (False, lost + 1)
-    assert "1 failed slot, but there is nothing to rerun" in shop.command("status")
+    assert "1 failed slot, but a repair has nothing to rerun" in shop.command("status")
+
+
+@pytest.mark.parametrize("lost", [0, 1])
+def test_cancelled_work_is_not_denied_after_a_later_success(open_shop, lost):
+    shop = open_shop(lost, "code")
+    shop.fails = lambda slot: len(shop.calls) == 1 and cancel(shop)
+    if lost:
+        shop.repair(code=1)
+    shop.simulation.advance(minutes=14)
+    assert_left_out(shop, "cancelled")
+    for command in ("status",) if lost else ("status", "failures"):
+        text = " ".join(shop.command(command).split())
+        assert "a repair has nothing to rerun (it leaves out cancelled and hung work)" in text
+        assert "there is nothing" not in text.lower()
 
 
 def test_failed_extra_run_needs_no_rerun(open_job):
