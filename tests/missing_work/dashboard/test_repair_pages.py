@@ -121,7 +121,9 @@ def test_repair_is_not_finished_while_the_rerun_of_a_one_off_is_running(store):
     form = fetch(app).findall('class="plan-button.*?</form>')[0]
     confirm_plan(app, fetch(app, "/act", hidden_fields(form, "rerun_all_missing")))
     run_queued(store, "mail", "running")
-    assert "0 of 1 call ended" in fetch(app, "/repair?calls=1").text
+    page = fetch(app, "/repair?calls=1")
+    assert "0 of 1 call ended" in page.text
+    assert outcomes(page)[0].startswith("mail running")
 
 
 def test_progress_says_what_the_reruns_wait_for(shop):
@@ -417,10 +419,38 @@ def test_progress_of_a_handler_disregards_the_repairs_of_others(store, monkeypat
     assert outcomes(page) == ["sync needs a rerun Last error: OSError"]
 
 
-def test_progress_says_so_if_the_listed_jobs_do_not_account_for_its_calls(store):
-    app = fail_one_offs(store, "bill")
-    repair_all(app)
-    assert "more jobs than this page lists" in fetch(app, "/repair?calls=2").text
+@pytest.mark.parametrize(("count", "padding"), [(3, ""), (30, ""), (31, ""), (5, "ü" * 90)])
+def test_finished_repair_says_whether_it_lists_all_jobs(store, count, padding):
+    names = [f"{padding}{number}" for number in range(count)]
+    app = fail_one_offs(store, *names)
+    url = repair_all(app)
+    for name in names:
+        run_queued(store, name, "success")
+    page = fetch(app, url)
+    assert ("more jobs than this page lists" in page.text) == (len(outcomes(page)) < count)
+
+
+@pytest.mark.parametrize("covers_missed", [None, True])
+def test_job_whose_scheduled_run_has_done_the_work_is_done_even_during_its_next_run(covers_missed):
+    scheduler = Scheduler("memory://")
+    calls, seen = [], {}
+
+    @scheduler.every(hours=1, covers_missed=covers_missed)
+    def sync():
+        calls.append(None)
+        if len(calls) == 1:
+            raise OSError
+        if len(calls) == 2:
+            seen["url"] = repair_all(app)
+        seen[len(calls)] = fetch(app, seen["url"])
+
+    with Simulation(scheduler, at=START + HOUR / 3, raise_errors=False) as simulation:
+        app = dashboard(simulation.store, authorize=allow_all)
+        simulation.advance(hours=3)
+    assert len(calls) == 3
+    assert outcomes(seen[2]) == ["sync queued 1 queued Last error: OSError"]
+    assert outcomes(seen[3]) == ["sync done"]
+    assert "more jobs" not in seen[3].text
 
 
 @pytest.mark.parametrize("incident", [Shop.fail_for, Shop.stay_down_for])
