@@ -81,6 +81,7 @@ def test_standalone_uvicorn_serves_until_the_job_has_ended(start_job, limit):
         assert asyncio.run(server.on_tick(1)) == (limit is not None)
 
 
+@pytest.mark.long  # The `test` group has no uvicorn.
 def test_start_while_uvicorn_loads_the_application_postpones_the_limit_before_there_is_a_server(start_job):
     def create_app():
         with Scheduler("memory://", handle_sigterm=False):
