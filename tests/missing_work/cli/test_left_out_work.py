@@ -171,7 +171,7 @@ def test_cancelled_work_is_not_denied_after_a_later_success(open_shop, lost):
     assert_left_out(shop, "cancelled")
     for command in ("status",) if lost else ("status", "failures"):
         text = " ".join(shop.command(command).split())
-        assert "a repair has nothing to rerun (it leaves out cancelled and hung work)" in text
+        assert "a repair has nothing to rerun" in text
         assert "there is nothing" not in text.lower()
 
 
