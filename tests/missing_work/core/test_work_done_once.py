@@ -232,11 +232,12 @@ def test_dismissed_one_off_is_not_rerun_in_bulk(ending):
 
 
 @pytest.mark.parametrize(
-    ("failures", "minutes", "listed", "named"),
-    [(3, 60, 3, 2), (2, 60, 2, 2), (3, 7, 2, 1), (3, 2, 1, 0)],
+    ("failures", "minutes", "listed", "warns"),
+    [(3, 60, 3, True), (2, 60, 2, True), (3, 7, 2, True), (3, 2, 1, False)],
     ids=["gave up", "succeeded", "still trying", "one try"],
 )
-def test_one_off_that_becomes_recurring_names_its_earlier_tries(caplog, failures, minutes, listed, named):
+@pytest.mark.parametrize("how", ["put_job", "reschedule"])
+def test_one_off_that_becomes_recurring_warns_about_its_tries(caplog, how, failures, minutes, listed, warns):
     scheduler = Scheduler("memory://")
     calls = []
 
@@ -252,11 +253,14 @@ def test_one_off_that_becomes_recurring_names_its_earlier_tries(caplog, failures
         scheduler.put_job("job", "remind", At(simulation.now + timedelta(minutes=1)))
         simulation.advance(minutes=minutes)
         caplog.clear()
-        scheduler.put_job("job", "remind", Cron("0 9 * * *"))
+        if how == "put_job":
+            scheduler.put_job("job", "remind", Cron("0 9 * * *"))
+        else:
+            scheduler.reschedule("job", Cron("0 9 * * *"))
         simulation.advance(minutes=1)
         (job,) = overview(simulation.store)
     assert len(job.failed_slots) == listed
-    assert [slot for slot in calls if f"{slot:%H:%M:%S}" in caplog.text] == calls[:named]
+    assert ("each of its failed tries" in caplog.text) == warns
 
 
 def test_failed_slots_are_listed_again_after_a_time_as_a_one_off():
