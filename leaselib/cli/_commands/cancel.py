@@ -10,12 +10,10 @@ read-only, or the job is unknown.
 from __future__ import annotations
 
 import argparse
-from contextlib import suppress
 from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import CANCEL_WARNING
-from leaselib._monitoring.overview import overview
 from leaselib._util.formatting import format_iso, format_time
 from leaselib._util.suggestions import suggest_command
 from leaselib._util.timeparse import parse_time
@@ -43,7 +41,6 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store, store_warnings():
         now = store.now(timeout=args.timeout)
         cancelled = _cancel(store, args, now)
-        rerun_command = _suggest_rerun(store, cancelled[0], args.timeout) if cancelled and not args.json else None
     if args.json:
         print_json({"cancelled": [_json.encode_run(run, now) for run in cancelled]})
     elif not cancelled:
@@ -51,7 +48,10 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
-        print_warnings([f"{CANCEL_WARNING} For example, use {rerun_command}."])
+        # With --missing, the command refuses work that the cancelled call has done, or may still do.
+        first = cancelled[0]
+        example = suggest_command("rerun --missing", first.job, format_iso(first.rerun_of or first.slot))
+        print_warnings([f"{CANCEL_WARNING} For example, use {example}."])
     return ExitCode.SUCCESS
 
 
@@ -63,15 +63,6 @@ def _cancel(store: Store, args: argparse.Namespace, now: datetime) -> list[Run]:
         require_job(store, args.job, args.timeout)
     slot = None if args.slot is None else _match_slot(args.slot, unfinished, now)
     return store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
-
-
-def _suggest_rerun(store: Store, run: Run, timeout: float) -> str:
-    """Omit the slot if the command would choose it. It then refuses work that the call has done, or may still do."""
-    with suppress(StoreError):  # The run has been cancelled, and the user must learn that.
-        views = overview(store, [run.job], timeout=timeout)
-        if views and not views[0].lost and set(views[0].failed_slots) <= {run.slot}:
-            return suggest_command("rerun", run.job)
-    return suggest_command("rerun", run.job, format_iso(run.slot))
 
 
 def _match_slot(text: str, unfinished: list[Run], now: datetime) -> datetime:

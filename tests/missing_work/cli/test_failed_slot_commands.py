@@ -91,7 +91,7 @@ def test_cancel_says_how_to_repeat_the_run_that_a_repair_leaves_out(cli, db):
     warning = cli("cancel", db.url, "sync").err
     assert db.store.finish("sync", slot, "secret-token-1", "failed", error=db.store.get("sync", slot).error)
     assert overview(db.store)[0].failed_slots == (slot,)
-    assert suggested("rerun", warning)[-1] == "sync"  # No other work is missing, so the command chooses this slot.
+    assert suggested("rerun", warning)[-3:] == ["sync", format_iso(slot), "--missing"]
     assert cli("rerun", db.url, "--all-failures", "--json").json()["queued"] == 0
 
 
