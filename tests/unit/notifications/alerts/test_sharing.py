@@ -576,12 +576,13 @@ def test_running_instance_sends_the_alert_of_one_that_has_stopped(store):
 
     with Scheduler(store) as new:
         new.on_problem(mail)
+        new.add(lambda: 1 / 0, Every(days=3650), name="invoice")
         engine = new._internals.launcher.runtime
         until(lambda: engine.events.alerts._thread is None, "the new instance's look at the start")
         with Scheduler(store) as old:
             old.on_problem(mail)
-            old.handler("invoice")(lambda: 1 / 0)
-            old.put_job("invoice:anna", "invoice", At(store.now()))
+            old.add(lambda: 1 / 0, Every(days=3650), name="invoice")
+            assert old.run_now("invoice") == "won"
             until(lambda: tries, "the first try")
         look_for_unsent_alerts(new)
         until(lambda: len(tries) == 2, "the second try")
