@@ -1,4 +1,4 @@
-"""The warning about lost slots suggests only commands that do something."""
+"""The warning about lost slots suggests a command that does the missing work, and repeats none."""
 
 import logging
 import re
@@ -14,7 +14,7 @@ from leaselib.testing import Simulation
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("takes_ctx", [True, False])
 @pytest.mark.parametrize("catch_up", [0, "1h"])
-def test_first_command_in_the_warning_calls_the_function(caplog, kind, takes_ctx, catch_up):
+def test_first_command_in_the_warning_does_the_missing_work_once(caplog, kind, takes_ctx, catch_up):
     calls = []
     function = (lambda ctx: calls.append(ctx.slot)) if takes_ctx else (lambda: calls.append(None))
     scheduler = Scheduler("memory://", catch_up=catch_up)
@@ -32,8 +32,10 @@ def test_first_command_in_the_warning_calls_the_function(caplog, kind, takes_ctx
         words = shlex.split(re.search(r"`leaselib ([^`]*)`", warning)[1].replace(" URL", ""))
         assert run_command(words, "sqlite:///jobs.db", simulation.store) == 0
         simulation.advance(minutes=1)
-        assert calls
-        assert not overview(simulation.store)[0].needs_rerun
+        has_caught_up = bool(catch_up) and not takes_ctx  # That call has done the work of the lost slots too.
+        assert bool(calls) != has_caught_up
+        assert ("only clears the list" in warning) != takes_ctx
+        assert not overview(simulation.store)[0].lost
 
 
 def test_job_that_covers_missed_slots_gets_no_command(caplog):
