@@ -74,6 +74,7 @@ def backup(store):
 
 
 @pytest.mark.parametrize(("reason", "overlap"), [("scheduled", "skip"), ("catch-up", "allow"), ("manual", "skip")])
+@pytest.mark.extended_except(store_name=["memory"])
 def test_run_that_the_backup_never_claimed_is_taken_over(store, backup, reason, overlap):
     backup.register(NEVER, overlap=overlap)
     backup.run_once()
@@ -81,6 +82,7 @@ def test_run_that_the_backup_never_claimed_is_taken_over(store, backup, reason, 
     assert backup.assert_takes_over(abandoned).reason == "takeover"
 
 
+@pytest.mark.extended_except(store_name=["memory"])
 def test_slot_that_the_backup_skipped_as_an_overlap_is_taken_over(store, backup):
     previous = win(store, due(store), lease=60)
     slot = due(store, 2)

@@ -159,6 +159,7 @@ def redis_store(redis, request):
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", CALLS)
+@pytest.mark.extended
 def test_change_and_its_repetition_wait_for_replicas(redis, redis_store, name):
     """The server has no replica, so whatever waits for one fails."""
     with closing(RedisStore(redis.url(), redis_store.namespace, wait_replicas=1, wait_timeout=0.001)) as store:

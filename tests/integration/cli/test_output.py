@@ -92,6 +92,7 @@ def test_right_to_left_text_is_isolated_only_on_terminals(set_terminal_width):
 
 
 @given(st.text().map(escape), st.integers(1, 30))
+@pytest.mark.extended
 def test_truncate_shortens_only_text_that_is_too_wide(text, width):
     truncated = _output.truncate(text, width)
     assert display_width(truncated) <= width

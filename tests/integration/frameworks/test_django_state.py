@@ -351,6 +351,7 @@ def run_with_backend(folder, program, backend, *arguments):
 
 @pytest.mark.parametrize("when", ["once", "unless flagged", "always", "at creation"])
 @pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "add_new_closure", "add_two_of_a_kind", "replace_cursor"])
+@pytest.mark.long_except(wrapper=["add_execute_wrapper", "replace_cursor"], when=["once", "always"])
 def test_third_party_backend_keeps_each_wrapper_once_and_forgets_its_tenant(tmp_path, wrapper, when):
     assert json.loads(run_with_backend(tmp_path, WRAPPED_CONNECTION, BACKEND, wrapper, when)) == [["public", 1]] * 3
 

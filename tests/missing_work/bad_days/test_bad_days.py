@@ -14,6 +14,7 @@ from tests.support.releases import extract_release
 
 @pytest.mark.extended_except(seed=[2])
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.long_except(seed=range(10))
 def test_all_work_is_done_once(seed):
     assert bad_day.Day(seed).play() == {}
 

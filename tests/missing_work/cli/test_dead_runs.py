@@ -115,6 +115,7 @@ def test_dead_run_without_attempts_is_closed(crash, kind, words, done, missing):
 @pytest.mark.parametrize(
     "options", [{}, {"plain": True}, {"covers_missed": True}, {"covers_missed": True, "overlap": "allow"}]
 )
+@pytest.mark.long_except(kind=["code"])
 def test_repair_makes_the_calls_of_its_plan(crash, kind, max_attempts, options):
     site = crash(kind, max_attempts=max_attempts, **options)
     result = json.loads(site.command("rerun", "--missing", "--yes", "--json"))
@@ -249,6 +250,7 @@ def test_crash_inside_a_rerun_does_its_slot_once(crash, kind, max_attempts, word
 
 @both_kinds
 @pytest.mark.parametrize("words", [["rerun", "job"], ["run", "job"], ["rerun", "--missing", "--yes"]])
+@pytest.mark.long_except(kind=["code"])
 def test_slot_during_the_continued_run_is_lost(crash, kind, words):
     site = crash(kind)
     site.duration = 15 * 60

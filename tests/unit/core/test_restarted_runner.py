@@ -40,6 +40,7 @@ class Site:
 
 
 @both_kinds
+@pytest.mark.extended
 def test_restart_wins_no_more_takeovers_than_its_share(kind):
     winners = []
     for seed in range(12):

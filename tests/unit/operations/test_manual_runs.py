@@ -116,7 +116,7 @@ def test_handed_over_run_refuses_a_request_even_if_overlaps_are_allowed():
     register_instance(store, "api-1", {"job": {"schedule": "every 1 h", "overlap": "allow"}}, to_ms(store.now()))
     store.release("job", add_run(store, "running", ago_s=10), "token-10")
     with pytest.raises(StoreError, match="waiting for another instance to take it over"):
-        store.run_now("job")
+        store.run_now("job", wait=0.2)
 
 
 def test_stored_job_without_its_handler_is_refused():
