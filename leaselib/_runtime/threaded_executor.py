@@ -89,9 +89,8 @@ class ThreadedExecutor(Executor):
             self._heartbeats.alarm.wake_by(self.attempt.due_ms())
 
     def _await_heartbeat(self, until: Callable[[], bool]) -> None:
-        # A heartbeat without the checkpoint may already be in flight, so allow for two.
-        timeout_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
-        end_ms = clock.SYSTEM.boot_ms() + timeout_ms
+        # Outlast an outage that the lease would, because a failed run is not retried and loses its checkpoint.
+        end_ms = clock.SYSTEM.boot_ms() + self.record.lease_ms
         with self._group.lock:
             while not (self._must_stop() or until()) and clock.SYSTEM.boot_ms() < end_ms:
                 self._group.changed.wait(min(clock.SYSTEM.seconds_until(end_ms), self._seconds_until_next_check()))

@@ -72,8 +72,8 @@ def test_checkpoint_that_is_not_stored_in_time_raises_a_transient_error():
     run_once(
         lambda ctx: errors.append(catch(StoreError, ctx.checkpoint, 1, flush=True)),
         store=BlockingStore(Heartbeat),
-        heartbeat=0.05,
-        settings={"checkpoint_grace_ms": 0},
+        lease=0.4,
+        on_store_loss="continue",
     )
     assert errors[0].transient is True
 

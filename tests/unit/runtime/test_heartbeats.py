@@ -138,12 +138,58 @@ def test_heartbeats_use_the_main_connection_if_their_own_fails():
     assert run_once(handler, store=Store()).error is None
 
 
-def test_checkpoint_flush_times_out_while_the_store_hangs():
+class OutageStore(MemoryStore):
+    """Refuses heartbeats while `is_down` is set, and counts them."""
+
+    def __init__(self):
+        super().__init__()
+        self.is_down = True
+        self.refused = 0
+
+    def execute(self, requests, timeout):
+        if self.is_down and any(isinstance(request, Heartbeat) for request in requests):
+            self.refused += 1
+            raise StoreError("connection refused", transient=True)
+        return super().execute(requests, timeout)
+
+
+@pytest.mark.parametrize("on_store_loss", ["abort", "continue"])
+def test_checkpoint_flush_outlasts_an_outage_that_the_lease_does(on_store_loss, skip_time):
+    store = OutageStore()
+    with started(store, lease=300, heartbeat=5, on_store_loss=on_store_loss) as app:
+        app.run(lambda ctx: ctx.checkpoint(1, flush=True))
+        until(lambda: store.refused)
+        skip_time(200_000)
+        refused_before = store.refused
+        until(lambda: store.refused > refused_before + 1)
+        store.is_down = False
+        assert app.wait("success", "failed").error is None
+
+
+def test_checkpoint_flush_in_a_longer_outage_leaves_the_run_to_the_next_attempt():
+    store = OutageStore()
+    store.is_down = False
+    resumed_from = []
+
+    def handler(ctx):
+        resumed_from.append(ctx.resume)
+        if ctx.attempt == 1:
+            ctx.checkpoint("half", flush=True)
+            store.is_down = True
+            try:
+                ctx.checkpoint("half", flush=True)
+            finally:
+                store.is_down = False
+
+    with started(store, lease=2) as app:
+        app.run(handler)
+        event = app.wait("success", "failed")
+    assert (event.name, resumed_from) == ("success", [None, "half"])
+
+
+def test_checkpoint_flush_times_out_if_the_handler_outlives_its_lease():
     event = run_once(
-        lambda ctx: ctx.checkpoint(1, flush=True),
-        store=BlockingStore(Heartbeat),
-        heartbeat=0.05,
-        settings={"checkpoint_grace_ms": 0},
+        lambda ctx: ctx.checkpoint(1, flush=True), store=BlockingStore(Heartbeat), lease=0.4, on_store_loss="continue"
     )
     assert event.error.startswith("StoreError: The checkpoint of job 'job' is not stored yet")
 
