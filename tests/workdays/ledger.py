@@ -11,7 +11,8 @@ The exemptions are:
 - A slot that was within its jitter when a pause came.
 - A slot that overlapped an attempt of an earlier run. That attempt had a live lease at the slot's time, or started
   while the slot was waiting. Renewing an expired lease excuses no earlier slot, nor does a label such as `superseded`.
-- While running instances disagree, one with another schedule may pass the slots that only the newest schedule has.
+- While running instances disagree, one with another schedule may pass the slots that only the newest schedule has,
+  or supersede them with a manual run.
   If no instance with the newest one is running, a claim may pass them too, but they must be accounted for by the end.
 - The ranges that a warning names as dropped from a full list, and the failed slots that the warning of a purge names.
 """
@@ -162,8 +163,16 @@ class _Ledger:
         if after.request != "ClaimRequest" and (after.lost, after.skipped) == (before.lost, before.skipped):
             return False
         running = [one for one in day.holdings.get(job, ()) if one.since_ms <= after.at_ms and slot_ms <= one.until_ms]
-        is_rival = any(one.instance.name == after.sender and not one.definition.has_slot(slot_ms) for one in running)
+        passers = {after.sender} | self._starters_of_superseding_runs(slot_ms, after)
+        is_rival = any(one.instance.name in passers and not one.definition.has_slot(slot_ms) for one in running)
         return is_rival and any(one.definition.has_slot(slot_ms) for one in running)
+
+    def _starters_of_superseding_runs(self, slot_ms, after):
+        """Return who has started a manual run since a slot that the store has refused as superseded."""
+        if not after.skipped or after.skipped[:2] != [slot_ms, "superseded"]:
+            return set()
+        wins = [one for one in self._day.entries("claim", self._job) if one.outcome == "won"]
+        return {one.instance for one in wins if one.reason == "manual" and slot_ms < one.slot_ms <= after.at_ms}
 
     def _may_be_unlisted(self, slot_ms, before, after):
         if not before.schedule[0] and after.schedule != before.schedule:  # A one-off has got a new time.
