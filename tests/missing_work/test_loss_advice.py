@@ -35,7 +35,9 @@ def test_first_command_in_the_warning_does_the_missing_work_once(caplog, kind, t
         has_caught_up = bool(catch_up) and not takes_ctx  # That call has done the work of the lost slots too.
         assert bool(calls) != has_caught_up
         assert ("only clears the list" in warning) != takes_ctx
-        assert not overview(simulation.store)[0].lost
+        (job,) = overview(simulation.store)
+        assert not job.lost
+        assert not job.needs_rerun
 
 
 def test_job_that_covers_missed_slots_gets_no_command(caplog):
