@@ -20,6 +20,7 @@ class RuntimeSettings(NotificationSettings):
         stall_ms: Delay of a scheduler thread or a claimed attempt after which `health()` reports a stall.
         health_lock_s: Time that `health()` waits for the engine lock before it reports a stall.
         run_now_ms: Longest wait of `run_now()` for its claim. Store timeouts normally end the wait sooner.
+        checkpoint_grace_ms: Time that a checkpoint flush waits for a lock in addition to two heartbeat requests.
         flush_ms: Time that `stop()` allows for each of: pending store requests, events and pings.
         alert_flush_ms: Longest wait for events if an alert may be among them.
         join_ms: Time that `stop()` waits for idle threads to exit.
@@ -32,6 +33,7 @@ class RuntimeSettings(NotificationSettings):
     stall_ms: int = 10_000
     health_lock_s: float = 2.0
     run_now_ms: int = 30_000
+    checkpoint_grace_ms: int = 1_000
     flush_ms: int = 2_000
     alert_flush_ms: int = 60_000
     join_ms: int = 500

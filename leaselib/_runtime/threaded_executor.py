@@ -89,11 +89,23 @@ class ThreadedExecutor(Executor):
             self._heartbeats.alarm.wake_by(self.attempt.due_ms())
 
     def _await_heartbeat(self, until: Callable[[], bool]) -> None:
-        # Outlast an outage that the lease would, because a failed run is not retried and loses its checkpoint.
-        end_ms = clock.SYSTEM.boot_ms() + self.record.lease_ms
+        began_ms = clock.SYSTEM.boot_ms()
         with self._group.lock:
-            while not (self._must_stop() or until()) and clock.SYSTEM.boot_ms() < end_ms:
+            while not (self._must_stop() or until()):
+                end_ms = began_ms + self._flush_timeout_ms()
+                if clock.SYSTEM.boot_ms() >= end_ms:
+                    return
                 self._group.changed.wait(min(clock.SYSTEM.seconds_until(end_ms), self._seconds_until_next_check()))
+
+    def _flush_timeout_ms(self) -> int:
+        """Return how long to wait for a checkpoint, given why the latest heartbeats have failed."""
+        # A heartbeat without the checkpoint may already be in flight, so allow for two.
+        two_heartbeats_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
+        if self._shard.heartbeats_blocked:
+            # The lock may be the handler's own. An abort would roll its work back, and resume after that work.
+            return two_heartbeats_ms
+        # Outlast an outage that the lease would, because a failed run is not retried and loses its checkpoint.
+        return max(two_heartbeats_ms, self.record.lease_ms)
 
     def _command_grace_ms(self) -> int | None:
         grace_ms = super()._command_grace_ms()

@@ -74,8 +74,10 @@ def test_checkpoint_that_is_not_stored_in_time_raises_a_transient_error():
         store=BlockingStore(Heartbeat),
         lease=0.4,
         on_store_loss="continue",
+        settings={"checkpoint_grace_ms": 0},
     )
     assert errors[0].transient is True
+    assert "The checkpoint of job 'job' is not stored yet" in str(errors[0])
 
 
 def test_progress_is_kept_for_the_next_report():

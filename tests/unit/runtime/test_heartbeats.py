@@ -168,14 +168,11 @@ def test_checkpoint_flush_outlasts_an_outage_that_the_lease_does(on_store_loss, 
 
 def test_checkpoint_flush_in_a_longer_outage_leaves_the_run_to_the_next_attempt():
     store = OutageStore()
-    store.is_down = False
     resumed_from = []
 
     def handler(ctx):
         resumed_from.append(ctx.resume)
         if ctx.attempt == 1:
-            ctx.checkpoint("half", flush=True)
-            store.is_down = True
             try:
                 ctx.checkpoint("half", flush=True)
             finally:
@@ -185,13 +182,6 @@ def test_checkpoint_flush_in_a_longer_outage_leaves_the_run_to_the_next_attempt(
         app.run(handler)
         event = app.wait("success", "failed")
     assert (event.name, resumed_from) == ("success", [None, "half"])
-
-
-def test_checkpoint_flush_times_out_if_the_handler_outlives_its_lease():
-    event = run_once(
-        lambda ctx: ctx.checkpoint(1, flush=True), store=BlockingStore(Heartbeat), lease=0.4, on_store_loss="continue"
-    )
-    assert event.error.startswith("StoreError: The checkpoint of job 'job' is not stored yet")
 
 
 def test_heartbeats_continue_while_the_scheduler_thread_hangs():

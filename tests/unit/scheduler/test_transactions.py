@@ -4,6 +4,7 @@ import logging
 import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 
@@ -113,6 +114,19 @@ def test_checkpoint_after_finish_is_rejected(store):
             ctx.checkpoint(1, flush=True)
 
     assert [event.name for event in run_and_collect_events(store, handler)] == ["success"]
+
+
+@pytest.mark.extended
+def test_flush_behind_the_handlers_own_lock_fails_before_the_lease_ends(store):
+    """An abort would roll the transaction back, and the next attempt would resume after its work."""
+
+    def handler(ctx):
+        with closing(sqlite3.connect(store.path, isolation_level=None)) as connection:
+            connection.execute("BEGIN IMMEDIATE")
+            ctx.checkpoint(1, flush=True)
+
+    (failure,) = (event for event in run_and_collect_events(store, handler) if event.name == "failed")
+    assert failure.error.startswith("StoreError: The checkpoint")
 
 
 def test_exception_after_a_committed_finish_is_logged_and_the_run_succeeds(store, caplog):
