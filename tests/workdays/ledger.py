@@ -163,16 +163,18 @@ class _Ledger:
         if after.request != "ClaimRequest" and (after.lost, after.skipped) == (before.lost, before.skipped):
             return False
         running = [one for one in day.holdings.get(job, ()) if one.since_ms <= after.at_ms and slot_ms <= one.until_ms]
-        passers = {after.sender} | self._starters_of_superseding_runs(slot_ms, after)
+        passers = {after.sender, self._starter_of_superseding_run(slot_ms, after)}
         is_rival = any(one.instance.name in passers and not one.definition.has_slot(slot_ms) for one in running)
         return is_rival and any(one.definition.has_slot(slot_ms) for one in running)
 
-    def _starters_of_superseding_runs(self, slot_ms, after):
-        """Return who has started a manual run since a slot that the store has refused as superseded."""
+    def _starter_of_superseding_run(self, slot_ms, after):
+        """Return the instance whose manual run has made the store refuse a slot as superseded, or None."""
         if not after.skipped or after.skipped[:2] != [slot_ms, "superseded"]:
-            return set()
-        wins = [one for one in self._day.entries("claim", self._job) if one.outcome == "won"]
-        return {one.instance for one in wins if one.reason == "manual" and slot_ms < one.slot_ms <= after.at_ms}
+            return None
+        for claim in self._day.entries("claim", self._job):
+            if claim.outcome == "won" and slot_ms < claim.slot_ms <= after.at_ms:
+                return claim.instance if claim.reason == "manual" else None
+        return None
 
     def _may_be_unlisted(self, slot_ms, before, after):
         if not before.schedule[0] and after.schedule != before.schedule:  # A one-off has got a new time.

@@ -27,20 +27,31 @@ def record(at_ms, due_ms, skipped):
     } | fields
 
 
+def win(instance, at_ms=SLOT_MS + 100, reason="manual"):
+    claim = {"kind": "claim", "at_ms": at_ms, "job": "job", "slot_ms": at_ms, "outcome": "won"}
+    return claim | {"instance": instance, "reason": reason}
+
+
 @pytest.mark.parametrize(
-    ("other_interval_ms", "rerun_ms", "is_excused"),
-    [(120_000, SLOT_MS + 100, True), (INTERVAL_MS, SLOT_MS + 100, False), (120_000, SLOT_MS - 100, False)],
-    ids=["another schedule", "same schedule", "rerun before the slot"],
+    ("wins", "skip_reason", "is_excused"),
+    [
+        pytest.param([win("sparse")], "superseded", True, id="another schedule"),
+        pytest.param([win("same")], "superseded", False, id="same schedule"),
+        pytest.param([win("same"), win("sparse", SLOT_MS + 200)], "superseded", False, id="same schedule first"),
+        pytest.param([win("sparse", SLOT_MS - 100)], "superseded", False, id="rerun before the slot"),
+        pytest.param([win("sparse", reason="scheduled")], "superseded", False, id="no manual run"),
+        pytest.param([win("sparse")], "overlap", False, id="another reason"),
+    ],
 )
-def test_slot_that_a_rerun_supersedes(other_interval_ms, rerun_ms, is_excused):
-    rerun = {"instance": "b", "job": "job", "slot_ms": rerun_ms, "reason": "manual", "outcome": "won"}
+def test_slot_that_a_rerun_supersedes(wins, skip_reason, is_excused):
     day = Day(
         [
             *instance("a", INTERVAL_MS),
-            *instance("b", other_interval_ms),
+            *instance("same", INTERVAL_MS),
+            *instance("sparse", 6 * INTERVAL_MS),
             record(1, due_ms=SLOT_MS, skipped=None),
-            {"kind": "claim", "at_ms": rerun_ms, **rerun},
-            record(SLOT_MS + 700, due_ms=SLOT_MS + INTERVAL_MS, skipped=[SLOT_MS, "superseded", 1]),
+            *wins,
+            record(SLOT_MS + 700, due_ms=SLOT_MS + INTERVAL_MS, skipped=[SLOT_MS, skip_reason, 1]),
             {"kind": "end", "at_ms": SLOT_MS + 1_000},
         ]
     )
