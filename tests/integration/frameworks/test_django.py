@@ -688,7 +688,8 @@ print("checked")
 def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
     output = project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
     assert "checked" in output
-    assert ("transaction_mode" in output) is (django.VERSION >= (5, 1))
+    assert ("To keep sharing the file, add 'transaction_mode'" in output) is (django.VERSION >= (5, 1))
+    assert ("Sharing the file needs Django 5.1" in output) is (django.VERSION < (5, 1))
 
 
 WITHOUT_PSYCOPG_SCRIPT = """
