@@ -248,7 +248,7 @@ def test_failed_scan_is_reported_and_repeated(abandoned_store, monkeypatch, capl
             raise errors.pop()
         return find_overdue(*arguments)
 
-    monkeypatch.setattr("leaselib._runtime.engine.find_overdue", fail_once)
+    monkeypatch.setattr("leaselib._runtime.overdue_scans.find_overdue", fail_once)
     events = []
     with scanning_scheduler(abandoned_store, "api-1", events) as scheduler:
         until(lambda: events, "an overdue event")

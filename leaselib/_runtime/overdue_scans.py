@@ -1,0 +1,75 @@
+"""The thread that scans for overdue and blocked jobs. `_housekeeping.overdue` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from leaselib._housekeeping.overdue import MAX_SCAN_MS, find_blocked, find_overdue
+from leaselib._runtime.thread_group import ThreadGroup
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+from leaselib.errors import StoreError
+from leaselib.stores import Store
+
+_log = get_logger("leaselib.engine")
+
+
+class OverdueScans:
+    """The scans of one instance. `emit` and `has_outage` are called with the engine lock held."""
+
+    def __init__(
+        self,
+        store: Store,
+        group: ThreadGroup,
+        *,
+        emit: Callable[..., None],
+        is_stopping: Callable[[], bool],
+        has_outage: Callable[[], bool],
+    ) -> None:
+        self._store = store
+        self._group = group
+        self._emit = emit
+        self._is_stopping = is_stopping
+        self._has_outage = has_outage
+        self._has_warned = False
+
+    def start(self) -> None:
+        """Scan once, in a new thread. Raise RuntimeError if the thread cannot be started."""
+        self._group.spawn("overdue", self._scan)
+
+    def _scan(self) -> None:
+        deadline_ms = clock.SYSTEM.boot_ms() + MAX_SCAN_MS
+
+        def should_continue() -> bool:
+            return not self._is_stopping() and clock.SYSTEM.boot_ms() < deadline_ms
+
+        try:
+            with self._store.temporary_connections():  # Reconnecting between the two could exceed a connection limit.
+                for event, find in (("blocked", find_blocked), ("overdue", find_overdue)):
+                    for job, slot_ms, explanation, handler in find(self._store, should_continue):
+                        with self._group.lock:
+                            self._emit(event, job=job, slot_ms=slot_ms, error=explanation, handler=handler)
+            self._has_warned = False
+        except StoreError as error:
+            self._report_failure(error)
+        except Exception:  # noqa: BLE001
+            with self._group.lock:
+                self._group.report_internal_error()
+
+    def _report_failure(self, error: StoreError) -> None:
+        """Warn once until a scan succeeds, unless the cause is brief or is reported as an outage."""
+        with self._group.lock:
+            is_expected = error.locked or self._is_stopping() or self._has_outage()
+        if is_expected or self._has_warned:
+            log_skipped_scan(error)
+            return
+        self._has_warned = True
+        _log.warning(
+            "Cannot check for overdue jobs or delete expired ones. This needs a connection of its own, and is retried "
+            "regularly. %s",
+            error,
+        )
+
+
+def log_skipped_scan(error: Exception) -> None:
+    _log.info("Skipped the scan for overdue jobs: %s", error)

@@ -1,0 +1,49 @@
+"""Finds the job or handler whose `ping` option applies to an event. `_notifications.pings` sends the ping."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from leaselib._config.stored import StoredHandler
+from leaselib._core import InstanceState, LoadedJob
+from leaselib._model.records import RunRecord
+from leaselib._model.registry import handler_name_of
+from leaselib._notifications.pings.sending import Pings
+from leaselib._runtime.scheduler_thread import SchedulerThread
+from leaselib.schedules import At
+
+
+class PingRouter:
+    """Queues the pings of one instance. Callers hold the engine lock."""
+
+    def __init__(self, pings: Pings, instance: InstanceState, shards: Mapping[str, SchedulerThread]) -> None:
+        self._pings = pings
+        self._instance = instance
+        self._shards = shards
+
+    def ping_run(self, event: str, record: RunRecord) -> None:
+        """Queue a ping for an attempt of this instance, or for a cancelled run that it closed."""
+        for shard in self._shards.values():
+            attempt = shard.coordinator.attempts.get(record.token)
+            if attempt is not None:
+                self._put(event, record.job, record.slot_ms, attempt.job, handler_name_of(record))
+                return
+        if event == "failed":
+            self.ping_failure(record.job, record.slot_ms, handler_name_of(record))
+
+    def ping_failure(self, job: str, slot_ms: int, handler: str | None) -> None:
+        """Queue the failure ping for a slot that has no runner to send it."""
+        owner: LoadedJob | StoredHandler | None = self._instance.find_job(job)
+        if owner is None and handler is not None:  # A stored job may not be loaded, but its handler has options too.
+            owner = self._instance.handlers.get(handler)
+        if owner is not None:
+            self._put("failed", job, slot_ms, owner, handler)
+
+    def _put(self, event: str, job: str, slot_ms: int, owner: LoadedJob | StoredHandler, handler: str | None) -> None:
+        urls = owner.options.ping
+        if urls is None:
+            return
+        recurs = isinstance(owner, LoadedJob) and not isinstance(owner.schedule, At)
+        if handler is not None and recurs and urls.names_job:
+            handler = None  # The job has a lasting check of its own, which can fail while the others work.
+        self._pings.put(event, job, urls, slot_ms, handler)
