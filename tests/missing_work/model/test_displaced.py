@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._model.missing import displaced, queued
 from leaselib._model.records import IMPORT_RUNNER, PastAttempt
-from leaselib._model.settling import Skipped, settle_displaced
+from leaselib._model.settling import Skipped, settle_lost_overlap
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, run
 
 FIRST_ATTEMPT = PastAttempt(1, "dead", M, 2 * M + 5, "expired")
@@ -34,7 +34,7 @@ def test_attempt_that_is_not_on_record_displaces_no_slot(past, slot_ms):
     ids=["on record", "known to the instance", "another slot is known", "runs deleted", "no skip"],
 )
 def test_overlap_is_listed_as_lost_if_the_record_or_the_instance_knows_it_was_displaced(state, known_ms, is_lost):
-    settlement = settle_displaced(state, MINUTELY, known_ms, NOW)
+    settlement = settle_lost_overlap(state, MINUTELY, known_ms, NOW)
     assert (settlement and settlement.skipped) == ([Skipped(5 * M, 5 * M, "busy", 1)] if is_lost else None)
 
 
