@@ -61,7 +61,6 @@ class ConnectionPool:
     def __init__(self, max_connections: int) -> None:
         self._max_connections = max_connections
         self._permits = threading.Semaphore(max_connections or sys.maxsize)
-        self._first_in_line = threading.Lock()  # Held by the thread that gets the next permit.
         self.max_idle = MAX_IDLE_CONNECTIONS
         self.idle: list[Connection] = []  # The last one is used next.
         self._last_working: Connection | None = None
@@ -75,8 +74,7 @@ class ConnectionPool:
             StoreError: No connection became available within `timeout` seconds.
         """
         deadline = Deadline(timeout)
-        has_permit = not self._first_in_line.locked() and self._permits.acquire(blocking=False)
-        if not has_permit and not self._wait_in_line(deadline):
+        if not self._permits.acquire(timeout=deadline.left()):
             raise StoreError(
                 f"All {self._max_connections} connections were in use for {timeout:.3g} s. "
                 "If the server is healthy, raise max_connections.",
@@ -103,15 +101,6 @@ class ConnectionPool:
             return responses
         finally:
             self._permits.release()
-
-    def _wait_in_line(self, deadline: Deadline) -> bool:
-        """Wait for a permit. A semaphore alone would let a busy thread take its own back, and starve the others."""
-        if not self._first_in_line.acquire(timeout=deadline.left()):
-            return False
-        try:
-            return self._permits.acquire(timeout=deadline.left())
-        finally:
-            self._first_in_line.release()
 
     def shrink(self, size: int) -> None:
         """Close idle connections until at most `size` remain."""

@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from leaselib import SQLiteStore
+from tests.support import postgres_servers
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
@@ -78,3 +79,27 @@ with Scheduler("memory://"):
 def test_starting_a_process_does_not_run_ready_greenlets_in_the_child():
     result = subprocess.run([sys.executable, "-c", STARTS_A_PROCESS], capture_output=True, text=True, timeout=60)
     assert (result.returncode, result.stdout, result.stderr) == (0, "once ", "")
+
+
+PATCHES_AFTER_OPENING_THE_STORE = """
+import sys
+from leaselib import Every, open_store
+
+store = open_store(sys.argv[1])
+
+from gevent import monkey
+monkey.patch_all()
+import gevent
+
+requests = [gevent.spawn(store.put_job, f"digest:{user}", "digest", Every(days=1)) for user in range(10)]
+gevent.joinall(requests, raise_error=True)
+print(len(store.jobs()))
+"""
+
+
+def test_greenlets_can_wait_for_a_connection_of_a_store_that_was_opened_before_patching(tmp_path):
+    """That is the order under `gunicorn --preload`. Waiting with a native lock held would block every greenlet."""
+    with postgres_servers.place(tmp_path) as url:
+        command = [sys.executable, "-c", PATCHES_AFTER_OPENING_THE_STORE, f"{url}&max_connections=1"]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.stdout == "10\n", result.stderr

@@ -1,13 +1,11 @@
 """The pool of connections for direct calls to a store."""
 
-import threading
 from unittest.mock import MagicMock
 
 import pytest
 
 from leaselib import MemoryStore, StoreError
 from leaselib.stores._connection import ConnectionPool
-from tests.support.waiting import until
 
 
 def test_idle_connection_is_reused():
@@ -74,22 +72,3 @@ def test_connection_that_worked_last_is_used_throughout_an_outage():
     assert [pool.execute(None, ["ping"], 1) for _ in responses] == responses
     pool.shrink(1)
     assert pool.idle == [preferred]
-
-
-def test_busy_thread_does_not_overtake_one_that_waits():
-    pool = ConnectionPool(max_connections=1)
-    connect, order = MagicMock(), []
-    waiter = threading.Thread(target=pool.execute, args=(connect, ["waiter"], 10))
-
-    def execute(requests, timeout):
-        order.extend(requests)
-        if requests == ["first"]:
-            waiter.start()
-            until(pool._first_in_line.locked, "the other thread to wait")
-        return requests
-
-    connect().execute = execute
-    pool.execute(connect, ["first"], 10)
-    pool.execute(connect, ["second"], 10)
-    waiter.join()
-    assert order == ["first", "waiter", "second"]
