@@ -8,7 +8,7 @@ That update and the end of the run are two requests, and the store does not chec
 
 - Each update here replaces the job's version, and expects the old one. A delayed copy of an earlier one is refused.
 - The next try cannot start before the run has ended, because a one-off waits for every unfinished run.
-- If the run is cancelled after all, or a takeover does its work, the next try is withdrawn.
+- If the run is cancelled after all, or a takeover or a slow commit does its work, the next try is withdrawn.
 
 `_runtime.retry_blocks` notes what the handler asks for, and `_core.attempts.next_try` sends the requests.
 """

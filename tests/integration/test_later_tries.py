@@ -2,12 +2,15 @@
 
 import sqlite3
 from contextlib import closing
+from unittest import mock
 
 import psycopg
 import pytest
 
 from leaselib import At, Scheduler, open_store
-from tests.support.postgres_servers import postgres_server
+from leaselib._core.attempts.lifecycle import CompletionRequest
+from leaselib._model.later_tries import waiting_try
+from tests.support.postgres_servers import place, postgres_server, session_url
 from tests.support.stored_runs import run, state_of
 from tests.support.waiting import until
 
@@ -50,3 +53,27 @@ def test_try_follows_a_rollback_but_not_a_commit(database):
         assert [(one.status, one.attempt) for one in store.runs("pay:1")] == [("success", 1), ("failed", 2)]
         assert state_of(store, "pay:1").facts.due_ms is None
         assert connection.execute("SELECT * FROM payments").fetchall() == [(1,)]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("ending", "status"), [("commit", "success"), ("rollback", "failed")])
+def test_transaction_that_ends_after_its_handler_decides_whether_the_try_remains(tmp_path, ending, status):
+    """A handler raises before its transaction has ended if the connection breaks during a slow commit."""
+
+    def pay(ctx):
+        with ctx.retry_later(on=OSError, delay="1h"):
+            connection.execute("SELECT 1")
+            ctx.finish(connection)
+            raise OSError
+
+    spy = mock.patch.object(CompletionRequest, "build", autospec=True, side_effect=CompletionRequest.build)
+    with place(tmp_path) as url, open_store(url) as store, psycopg.connect(session_url()) as connection:
+        store.put_job("pay:1", "pay", At(store.now()))
+        scheduler = Scheduler(store, jitter=0, heartbeat=0.5)
+        scheduler.handler("pay")(pay)
+        with spy as build, scheduler:
+            until(lambda: build.called, "the instance to report the failure", 20)
+            assert waiting_try(state_of(store, "pay:1"))
+            getattr(connection, ending)()
+        assert [one.status for one in store.runs("pay:1")] == [status]
+        assert bool(waiting_try(state_of(store, "pay:1"))) == (ending == "rollback")
