@@ -38,7 +38,7 @@ def test_only_the_default_stop_timeout_is_shortened(monkeypatch, variable):
     [
         ("flask --app shop run --debug --port {port}", "1000"),
         ("uvicorn shop:app --interface wsgi --reload --port {port}", "1000"),
-        ("uvicorn shop:app --interface wsgi --workers 2 --port {port}", "10000"),
+        ("uvicorn shop:app --interface wsgi --workers 2 --timeout-worker-healthcheck 30 --port {port}", "10000"),
         ("fastapi_cli dev api.py --port {port}", "1000"),
         ("hypercorn shop:app --reload --bind 127.0.0.1:{port}", "1000"),
     ],

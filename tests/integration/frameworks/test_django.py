@@ -93,7 +93,7 @@ def test_runserver_runs_jobs_only_in_the_serving_process(project):
         "manage.py runserver --noreload {port}",
         "gunicorn --bind 127.0.0.1:{port} --workers 2 website.wsgi",
         "uvicorn --port {port} website.asgi:application",
-        "uvicorn --port {port} --workers 2 website.asgi:application",
+        "uvicorn --port {port} --workers 2 --timeout-worker-healthcheck 30 website.asgi:application",
     ],
 )
 def test_known_server_runs_jobs_without_a_request(project, command):
