@@ -103,3 +103,30 @@ def test_greenlets_can_wait_for_a_connection_of_a_store_that_was_opened_before_p
         command = [sys.executable, "-c", PATCHES_AFTER_OPENING_THE_STORE, f"{url}&max_connections=1"]
         result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert result.stdout == "10\n", result.stderr
+
+
+PATCHES_AFTER_A_FORK = """
+import os, sys
+import gevent, gevent.monkey, gunicorn.workers.ggevent
+from leaselib import Scheduler
+
+scheduler = Scheduler("memory://")
+scheduler.start()
+if os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+
+gevent.monkey.patch_all()
+launcher = scheduler._internals.process_launcher
+with gevent.Timeout(30):
+    while launcher.runtime is None:
+        gevent.sleep(0.01)
+with launcher.lock:
+    print(gevent.spawn(launcher.lock.acquire, blocking=False).get())
+"""
+
+
+def test_lock_of_a_worker_that_is_patched_after_its_fork_excludes_other_greenlets():
+    """A native reentrant lock would admit every greenlet of the thread that holds it."""
+    command = [sys.executable, "-c", PATCHES_AFTER_A_FORK]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.stdout == "False\n", result.stderr

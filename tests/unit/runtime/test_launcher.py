@@ -108,6 +108,17 @@ def test_run_now_of_the_master_runs_in_one_worker_per_store(serve, url, runs):
 
 @pytest.mark.extended
 @pytest.mark.system
+def test_fork_server_expects_no_worker(serve):
+    assert NO_JOBS not in serve("""
+        from leaselib._runtime import launcher
+
+        launcher.is_fork_server = lambda: True
+        gunicorn.run(load_application)
+    """)
+
+
+@pytest.mark.extended
+@pytest.mark.system
 def test_master_refuses_to_run_an_unknown_job(serve):
     assert "snyc" in serve("""
         from leaselib import ConfigurationError
