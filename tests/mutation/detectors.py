@@ -4,6 +4,7 @@
 """
 
 import contextlib
+import functools
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
@@ -115,6 +116,11 @@ class Stress:
         return False
 
 
+@functools.cache  # Many bugs are detected on the same day.
+def _violated_without_a_bug(seed):
+    return _ids(run_day(seed)[1])
+
+
 @dataclass(frozen=True)
 class Workday:
     """A busy day violates the invariant, and does not without the bug. `first` shortens the search."""
@@ -130,7 +136,7 @@ class Workday:
         for seed in range(self.first, self.first + MAX_DAYS):
             with installed(bug):
                 caught = self.fails(seed)
-            if caught and not self.fails(seed):
+            if caught and self.invariant not in _violated_without_a_bug(seed):
                 return True
         return False
 
