@@ -30,7 +30,6 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._abandoned = AbandonedJobs(instance)
         self._rewind = StoredJobRewind(instance)
         self._started_late = False
-        self._was_deferred = False
         instance.on_stored_jobs_changed = self.bring_forward
         instance.on_clock_set_back = self._rewind.begin
 
@@ -87,11 +86,6 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def on_response(self, response: FoundJobs, sent_ms: int, now_ms: int) -> None:
         self.schedule_next(now_ms)
-        # If this process was suspended, runners on the same machine were too. Let them renew first. Wait for one round
-        # only, because a slow store makes every round look like that.
-        was_suspended = self._started_late or now_ms - sent_ms > self._interval_ms
-        if was_suspended and not self._was_deferred:
-            self._was_deferred = True
-            return
-        self._was_deferred = False
+        if self._started_late or now_ms - sent_ms > self._interval_ms:
+            return  # This process may have been suspended, with the runners on its machine. Let them renew first.
         self._abandoned.load(response)

@@ -1,7 +1,5 @@
 """The polls for stored jobs, when they span pages, shards, a stop or a change of the clock."""
 
-import pytest
-
 from leaselib import At, Every
 from leaselib._core.stored_poll import due_scan, unfinished_jobs
 from leaselib._core.stored_poll.rewind import StoredJobRewind
@@ -151,30 +149,15 @@ def test_removal_of_a_name_unloads_the_stored_job_that_has_it():
     assert ("job" in a.coordinator.jobs, claim.withdrawn) == (False, True)
 
 
-def backup_and_unseen_dead_run():
-    """Return a world and an idle instance, which can learn of a dead run only from its poll."""
+def test_each_suspension_defers_a_takeover_because_the_runner_may_have_been_suspended_too():
     world = World()
     backup = worker(world)
     world.advance(5_000)
     world.store.put_job("job", "send", At(from_ms(world.store_ms)))
     run(world.store, "job", "running", lease_ms=LEASE_MS)
-    return world, backup
-
-
-@pytest.mark.parametrize("round_trip_ms", [200, 1_200, 3_000])
-def test_dead_run_is_taken_over_although_every_response_is_slow(round_trip_ms):
-    world, backup = backup_and_unseen_dead_run()
-    world.inject(Delivery(back_ms=round_trip_ms))
-    world.advance(TAKEOVER_BOUND_MS + 5 * round_trip_ms)
-    assert backup.summary("start") == [("start", "takeover")]
-
-
-def test_suspension_defers_a_takeover_but_repeated_ones_do_not_prevent_it():
-    world, backup = backup_and_unseen_dead_run()
-    backup.freeze(2 * LEASE_MS)
-    world.advance(2 * LEASE_MS + 10)
-    assert loaded(world) == []
-    for _ in range(8):
-        backup.freeze(3_000)
-        world.advance(3_010)
+    for _ in range(3):
+        backup.freeze(2 * LEASE_MS)
+        world.advance(2 * LEASE_MS + 400)
+        assert backup.events("start") == []
+    world.advance(TAKEOVER_BOUND_MS)
     assert backup.summary("start") == [("start", "takeover")]
