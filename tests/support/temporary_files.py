@@ -6,6 +6,7 @@ and no test cuts the power.
 
 import os
 import shutil
+import sys
 import tempfile
 
 import pytest
@@ -16,7 +17,7 @@ OWN_FOLDER = pytest.StashKey[str]()
 
 
 def can_use_memory():
-    if not os.access(MEMORY_FOLDER, os.W_OK):
+    if sys.platform != "linux" or not os.access(MEMORY_FOLDER, os.W_OK):
         return False
     allows_programs = not os.statvfs(MEMORY_FOLDER).f_flag & os.ST_NOEXEC
     return allows_programs and shutil.disk_usage(MEMORY_FOLDER).free >= MIN_FREE_BYTES
