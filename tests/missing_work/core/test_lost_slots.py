@@ -10,7 +10,7 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS, without_catch_up
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_response, spec
-from tests.support.stored_runs import state_of
+from tests.support.stored_runs import claim, state_of
 
 HOUR_MS = 60 * MINUTE_MS
 
@@ -345,7 +345,8 @@ def test_preview_does_not_drop_a_claim_that_was_already_sent():
     world.store.claim("job-0", from_ms(SLOT_MS), "other", "other")  # Losing this claim turns previews on.
     for name in ("job-1", "job-2", "job-3", "job-4", "job-5"):
         a.coordinator.jobs[name].next_claim.token = f"sent for {name}"  # As if the first response had been lost.
-        assert world.store.claim(name, from_ms(SLOT_MS), f"sent for {name}", "a").outcome == "won"
+        sent = claim(world.store, name, SLOT_MS, token=f"sent for {name}", runner="a", next_slot_ms=SLOT_MS + MINUTE_MS)
+        assert sent.outcome == "won"
     world.advance(1_000)
     assert len(a.events("success")) == 5
 
