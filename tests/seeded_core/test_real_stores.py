@@ -24,7 +24,8 @@ def assert_no_violations(real_store, seeds):
         assert [relative_times(str(violation)) for violation in violations] == [], f"seed {seed}"
 
 
-@pytest.mark.extended_except(backend=["sqlite"])
+@pytest.mark.extended
+@pytest.mark.long_except(backend=["sqlite"])
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_long_runs_survive_crashes_and_heartbeat_failures(real_store, effort):
     assert {"crash", "fail-heartbeats"} <= {fault.kind for fault in make_plan(LONG_RUN_SEEDS[0]).faults}

@@ -32,7 +32,8 @@ SCRIPTS = {
 }
 
 
-@pytest.mark.extended_except(gets_hint=[True])
+@pytest.mark.extended
+@pytest.mark.long_except(gets_hint=[True])
 @pytest.mark.parametrize(("script", "gets_hint"), SCRIPTS.values(), ids=SCRIPTS)
 def test_hint_is_given_only_if_the_script_forgot_to_wait(tmp_path, script, gets_hint):
     (tmp_path / "starting.py").write_text(APPLICATION + "scheduler.start()")

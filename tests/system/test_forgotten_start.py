@@ -57,7 +57,7 @@ def run_python(folder, script, *arguments):
     return subprocess.run(command, cwd=folder, input=script, capture_output=True, text=True, timeout=60)
 
 
-@pytest.mark.extended_except(case=["decorator"])
+@pytest.mark.long_except(case=["decorator"])
 @pytest.mark.parametrize("case", FORGETFUL)
 def test_script_that_only_registers_jobs_gets_one_hint(tmp_path, case):
     errors = run_python(tmp_path, FORGETFUL[case], "script.py").stderr
@@ -65,7 +65,7 @@ def test_script_that_only_registers_jobs_gets_one_hint(tmp_path, case):
     assert "scheduler.run_forever()" in errors
 
 
-@pytest.mark.extended_except(case=["manages jobs", "starts in another role"])
+@pytest.mark.long_except(case=["manages jobs", "starts in another role"])
 @pytest.mark.parametrize("case", DELIBERATE)
 def test_script_with_another_purpose_is_quiet(tmp_path, case):
     done = run_python(tmp_path, DELIBERATE[case], "script.py")

@@ -51,6 +51,7 @@ MAIN_THREAD_ACTIVITIES = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(activity=["sleeps", "ends"])
 @pytest.mark.parametrize("activity", MAIN_THREAD_ACTIVITIES)
 def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):

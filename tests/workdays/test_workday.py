@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
 @pytest.mark.extended
-@pytest.mark.long_except(backend=["sqlite", "redis"])
+@pytest.mark.long_except(seed=[2_022, 10])
 @pytest.mark.parametrize(
     ("backend", "seed"), [("memory", 0), ("sqlite", 2_022), ("sqlite", 3_015), ("redis", 10), ("postgres", 7)]
 )
@@ -19,13 +19,13 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
 
-@pytest.mark.extended_except(seed=[4_001, 4_002, 4_003])
+@pytest.mark.extended_except(seed=[4_001])
 @pytest.mark.parametrize("seed", [4_000, 4_001, 4_002, 4_003, 4_008])
 def test_work_survives_crashes_changes_and_hung_reruns(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.extended_except(seed=[5_004])
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [5_002, 5_004, 5_005])
 def test_queued_slots_are_listed_and_stalled_calls_are_not_repeated(seed):
     assert_days_pass("memory", [seed], new_store=list)

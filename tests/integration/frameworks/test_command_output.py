@@ -246,6 +246,7 @@ def test_worker_prints_what_the_console_of_a_named_logger_filters_out(monkeypatc
     assert capsys.readouterr().err.count("not paid") == 1
 
 
+@pytest.mark.extended
 def test_child_of_ctx_call_does_not_report_that_it_runs_no_jobs(project):
     project.write("program.py", CALL_THAT_STARTS_A_SCHEDULER)
     assert project.run("program.py") == "success\n"

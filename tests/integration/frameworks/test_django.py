@@ -401,6 +401,7 @@ def delete_sessions(ctx):
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("database", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
 def test_run_can_finish_in_a_django_transaction(project, database, request):
     if database == "postgres":

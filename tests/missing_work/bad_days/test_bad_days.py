@@ -12,7 +12,7 @@ from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import extract_release
 
 
-@pytest.mark.extended_except(seed=[2])
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(20))
 @pytest.mark.long_except(seed=range(10))
 def test_all_work_is_done_once(seed):

@@ -55,7 +55,8 @@ class Backlog:
         return [(self.slots.index(event.slot_ms), event.reason, event.count) for event in events]
 
 
-@pytest.mark.extended_except(store_name=["memory"])
+@pytest.mark.extended
+@pytest.mark.long_except(store_name=["memory"])
 @pytest.mark.default_stores
 @both_kinds
 @pytest.mark.parametrize("names", ["a", "abc"])

@@ -295,7 +295,7 @@ def test_catch_up_covers_the_slots_before_its_own(kind, event):
 # Long repairs
 
 
-@pytest.mark.extended_except(overlap=["skip"], kind=["stored"])
+@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, overlap):
@@ -324,6 +324,7 @@ def test_long_repair_names_the_slots_that_it_displaces():
     assert (seen[-1].overlapped, lost(job.world), len(displaced_ms)) == ({"job": displaced_ms}, sorted(displaced_ms), 4)
 
 
+@pytest.mark.extended
 @both_kinds
 def test_long_repair_can_be_interrupted_and_repeated(kind):
     job = Incident(kind, 90, broken={45})

@@ -208,6 +208,7 @@ def repair_all(app):
     return "/" + fetch(app, "/act", fields).headers["Location"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("hours", "warns", "has_limit"), [(1, False, False), (5, True, False), (41, True, True)])
 def test_plan_says_that_failures_do_not_end_the_repair(shop, hours, warns, has_limit):
     shop.fail_for(hours)

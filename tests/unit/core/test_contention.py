@@ -49,6 +49,7 @@ def once_each(*slots_ms):
     return Counter((job, slot_ms) for job in JOBS for slot_ms in slots_ms)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("jitter", [0, 1])
 def test_every_slot_runs_once_with_a_fraction_of_the_claims(jitter):
     world = cluster("abcdef", jitter=jitter)

@@ -72,7 +72,8 @@ class TestJobThatWasHeldUp:
         assert (last.started_at - last.slot).total_seconds() < 1
 
 
-@pytest.mark.extended_except(max_waiting=[5], kind=["stored"])
+@pytest.mark.extended
+@pytest.mark.long_except(max_waiting=[5], kind=["stored"])
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("max_waiting", [5, 1_000])
 def test_many_jobs_that_were_held_up_run_every_slot(kind, max_waiting, monkeypatch):

@@ -11,7 +11,8 @@ from tests.support.harness import START_MS, Delivery, Work, World, spec, transie
 WRITES = ("claim", "heartbeat", "finish", "release", "probe")
 
 
-@pytest.mark.extended_except(every=[600])
+@pytest.mark.extended
+@pytest.mark.long_except(every=[600])
 @pytest.mark.parametrize("every", [10, 600, 86_400])
 @pytest.mark.parametrize("refused", [(), WRITES], ids=["unreachable", "full"])
 def test_outage_emits_one_error_and_a_prompt_store_ok(every: int, refused):
@@ -131,6 +132,7 @@ def test_slots_missed_in_an_outage_become_one_skip_and_one_catch_up():
     assert [(event.slot_ms, event.reason) for event in a.events("start")][1:] == [(START_MS + 300_000, "catch-up")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("workers", [1, 4])
 def test_slot_due_in_an_outage_is_caught_up_rather_than_skipped_as_busy(workers: int):
     world = World()

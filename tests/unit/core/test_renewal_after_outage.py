@@ -211,7 +211,7 @@ def test_random_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_outage(random.Random(seed)) == []
 
 
-@pytest.mark.extended_except(seed=[0])
+@pytest.mark.long_except(seed=[0])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_shard_outage(random.Random(seed)) == []

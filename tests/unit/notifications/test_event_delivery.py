@@ -328,7 +328,7 @@ LOGGING_SETUPS = {
 }
 
 
-@pytest.mark.extended_except(setup=["dictConfig"], when=["late"])
+@pytest.mark.extended
 @pytest.mark.long_except(setup=["none", "dictConfig"])
 @pytest.mark.system
 @pytest.mark.parametrize("when", ["early", "late"])
@@ -342,6 +342,7 @@ def test_failure_is_visible_with_any_logging_configuration(setup, when):
     assert done.stderr.count("job=") == 1
 
 
+@pytest.mark.extended
 @pytest.mark.system
 def test_application_logger_class_is_used():
     setup = """

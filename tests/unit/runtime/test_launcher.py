@@ -94,6 +94,7 @@ def test_stopped_master_reports_only_a_run_that_still_waits(serve, has_waiting_r
     assert (NO_JOBS in output) == has_waiting_run
 
 
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.parametrize(("url", "runs"), [("sqlite:///jobs.db", 1), ("memory://", 2)])
 def test_run_now_of_the_master_runs_in_one_worker_per_store(serve, url, runs):
@@ -176,6 +177,7 @@ def test_job_that_the_workers_miss_is_reported_once(serve, in_thread, has_worker
     assert output.count("The running workers will not see") == reports
 
 
+@pytest.mark.extended
 @pytest.mark.system
 def test_process_that_becomes_a_master_leaves_its_jobs_to_a_worker_with_its_own_name(serve):
     output = serve("""

@@ -259,7 +259,7 @@ def ping(trial, monkeypatch):
     return bool(paths)
 
 
-@pytest.mark.extended_except(entry_point=["add"])
+@pytest.mark.long_except(entry_point=["add"])
 @pytest.mark.parametrize("option", JobOptionsDict.__annotations__)
 @pytest.mark.parametrize(
     "entry_point",

@@ -49,7 +49,7 @@ with scheduler:
 """
 
 
-@pytest.mark.extended_except(ending=["returns"])
+@pytest.mark.extended
 @pytest.mark.system
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize(

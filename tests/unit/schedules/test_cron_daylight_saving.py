@@ -452,6 +452,7 @@ def test_times_that_meet_at_the_end_of_the_gap_are_one_slot() -> None:
     assert forward(schedule, start, end) == backward(schedule, start, end) == [utc("2025-03-09T10:00Z")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("expression", ["30 2 * * *", "0 2,3 * * *", "*/15 * * * *", "0 * * * *", "0 0-23 * * *"])
 def test_every_slot_is_a_valid_local_time(expression: str) -> None:
     for zone in ("America/New_York", "US/Pacific", "Australia/Lord_Howe", "Asia/Beirut", "Europe/London"):

@@ -219,7 +219,7 @@ def test_rare_dates_are_found_in_both_directions(
         assert (schedule.next(started), schedule.latest(second)) == (first, second)
 
 
-@pytest.mark.extended_except(zone=["UTC"])
+@pytest.mark.long_except(zone=["UTC"])
 @pytest.mark.parametrize(
     ("expression", "zone"),
     [

@@ -72,6 +72,7 @@ def describe_event(event):
     return event.at, event.name, event.runner, event.job, event.slot, event.attempt, event.reason, event.count
 
 
+@pytest.mark.extended
 @pytest.mark.long_except(seed=[0])
 @pytest.mark.parametrize("seed", range(40))
 def test_skipping_idle_time_changes_no_result(seed, monkeypatch):

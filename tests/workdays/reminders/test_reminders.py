@@ -8,6 +8,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
 @pytest.mark.extended
+@pytest.mark.long_except(backend=["sqlite"])
 @pytest.mark.parametrize(("backend", "seed"), [("sqlite", 6_000), ("redis", 6_001)])
 def test_reminders_go_out_once(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)

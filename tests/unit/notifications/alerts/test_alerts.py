@@ -292,6 +292,7 @@ def test_failure_on_a_memory_store_advises_the_python_api(scheduler, inbox):
     assert "`" not in inbox.texts[0]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("later_jobs", "next_try_min", "restarts"), [(1, 1, False), (1, 1, True), (1, 600, False), (MAX_JOBS, 1, False)]
 )

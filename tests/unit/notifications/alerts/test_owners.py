@@ -74,6 +74,7 @@ def memory():
     return MemoryStore()
 
 
+@pytest.mark.extended
 def test_each_program_hears_of_its_lost_slots_and_of_a_loss_of_data(start, store):
     teams = [start(store, name) for name in ("billing", "shop")]
     for team in teams:

@@ -72,7 +72,8 @@ def target(request, tmp_path):
         yield under_test.connect("target")
 
 
-@pytest.mark.extended_except(target=["sqlite"])
+@pytest.mark.extended
+@pytest.mark.long_except(target=["sqlite"])
 def test_jobs_continue_in_the_other_store(store, target):
     past_ms = (to_ms(min(store.now(), target.now())) // HOUR_MS - 1) * HOUR_MS
     fill(store, past_ms)
