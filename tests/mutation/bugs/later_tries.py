@@ -8,7 +8,7 @@ edit(
     "_runtime.retry_blocks:RetryBlocks.check_takeover",
     "not earlier_attempt_may_have_stored_try(run)",
     "True",
-    Workday("S48", first=6_000),
+    Workday("S48", first=6_002),
 )
 edit(
     "outage_ends_the_tries",

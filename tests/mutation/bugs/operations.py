@@ -13,7 +13,7 @@ def edit_of_the_arguments_is_dropped(original, state, definition, *args):
     return None if is_edit else original(state, definition, *args)
 
 
-@wrapper("_operations.stored_jobs.put_planning:plan_put", Workday("S36", first=1_000))
+@wrapper("_operations.stored_jobs.put_planning:plan_put", Workday("S36", first=1_004))
 def delayed_copy_of_a_put_applies_again(original, *args):
     change = original(*args)
     return change and change._replace(expected={})
