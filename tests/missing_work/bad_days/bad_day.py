@@ -20,7 +20,7 @@ from types import SimpleNamespace
 
 from flask import Flask
 
-from leaselib import Every, overview
+from leaselib import At, Every, RunContext, overview
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.docs import pages
@@ -53,7 +53,10 @@ class Application:
         self.flask.config["LEASELIB_AROUND"] = self._note_context
         Jobs(self.flask)
         self.scheduler = scheduler = self.flask.extensions["leaselib"]
-        self.add_reminder = self._install_reminder_recipe()
+        if hasattr(RunContext, "retry_later"):
+            self.add_reminder = self._install_reminder_recipe()
+        else:
+            self.add_reminder = self._install_reminder_of_earlier_releases()
         for function, options in ((self.report, {}), (self.export, {"covers_missed": True})):
             if stored:
                 scheduler.handler(function.__name__, **options)(function)
@@ -91,6 +94,24 @@ class Application:
         names = {"scheduler": self.scheduler, "shop": shop}
         exec(pages.example("recipes.md", "def add_reminder").replace("tries=5", f"tries={MAX_TRIES}"), names)
         return names["add_reminder"]
+
+    def _install_reminder_of_earlier_releases(self):
+        """Retry without `ctx.retry_later()`: the handler stores its own job again."""
+        scheduler = self.scheduler
+
+        def add_reminder(number, when, tries=0):
+            scheduler.put_job(f"remind:{number}", "remind", At(when), kwargs={"number": number, "tries": tries})
+
+        @scheduler.handler("remind")
+        def remind(number, tries):
+            try:
+                self._send_reminder(number)
+            except Exception:
+                if tries + 1 < MAX_TRIES:
+                    add_reminder(number, scheduler.store.now() + timedelta(minutes=2**tries), tries + 1)
+                raise
+
+        return add_reminder
 
     def _send_reminder(self, number):
         self._call_service(self._contexts[f"remind:{number}"])
