@@ -21,7 +21,7 @@ from tests.support.harness import Work
 from tests.support.stored_runs import state_of
 from tests.support.transfer import export, load
 
-pytestmark = [pytest.mark.default_stores, pytest.mark.long_except(store_name=["memory"])]
+pytestmark = [pytest.mark.extended, pytest.mark.default_stores, pytest.mark.long_except(store_name=["memory"])]
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
 DAY_MS = 86_400_000
@@ -142,7 +142,6 @@ def test_unlisted_slot_of_an_earlier_schedule_can_be_rerun_once_that_schedule_is
     assert (site.lost, site.calls) == ([], [3, 1])
 
 
-@pytest.mark.extended
 @both_kinds
 def test_repeated_repairs_of_a_job_that_outlasts_its_interval_do_not_grow_the_list(site, kind):
     site.script, site.default = [FAILURE], Work(150_000)
@@ -157,7 +156,6 @@ def test_repeated_repairs_of_a_job_that_outlasts_its_interval_do_not_grow_the_li
 # Old failures
 
 
-@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize(("history_size", "count"), [(0, 12), (3, 15), pytest.param(100, 125, marks=pytest.mark.long)])
 def test_each_slot_of_a_long_outage_stays_failed_and_is_repaired_once(site, kind, history_size, count):

@@ -3,8 +3,20 @@
 import contextlib
 import gc
 import os
+import re
 
 import pytest
+
+OPTIONAL_MODULE = re.compile(r"^pytestmark = .*pytest\.mark\.(extended|long)\b", re.MULTILINE)
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Do not even import a file whose tests all need --long. pytest does not ask about a file that was named."""
+    if config.getoption("--long") or not collection_path.match("test_*.py"):
+        return None
+    if OPTIONAL_MODULE.search(collection_path.read_text("utf-8")):
+        return True
+    return None  # False would overrule --ignore.
 
 
 @pytest.hookimpl(wrapper=True)

@@ -16,6 +16,8 @@ from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
+pytestmark = pytest.mark.extended
+
 START = datetime(2031, 3, 4, 2, 50, tzinfo=timezone.utc)
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
@@ -110,7 +112,6 @@ def test_dead_run_without_attempts_is_closed(crash, kind, words, done, missing):
     assert (sorted(site.done), site.missing) == (done, missing)
 
 
-@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize("max_attempts", [1, 3])
 @pytest.mark.parametrize(
@@ -249,7 +250,6 @@ def test_crash_inside_a_rerun_does_its_slot_once(crash, kind, max_attempts, word
     assert (site.done.count(4), 4 in site.missing) == (1, False)
 
 
-@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize("words", [["rerun", "job"], ["run", "job"], ["rerun", "--missing", "--yes"]])
 @pytest.mark.long_except(kind=["code"])

@@ -9,6 +9,8 @@ import pytest
 from leaselib import At
 from tests.missing_work.cli.shop import Shop
 
+pytestmark = pytest.mark.extended
+
 JOBS = {
     "ctx": ("code", {}),
     "plain": ("code", {"plain": True}),

@@ -14,8 +14,9 @@ from tests.support.harness import Delivery, Work, World, spec
 from tests.support.incidents import Incident, after_downtime, both_kinds, lost, queue_reruns, slot, start
 from tests.support.stored_runs import queued_slots, run, state_of
 
+pytestmark = pytest.mark.extended
 
-@pytest.mark.extended_except(overlap=["skip"], kind=["code"])
+
 @both_kinds
 @pytest.mark.parametrize("then", ["nothing", "trimming", "export"])
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
@@ -81,7 +82,6 @@ def test_full_list_of_failures_is_reported(history_size, kept):
     assert "older" in result.skipped
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_night_of_failures_survives_reruns_that_come_too_early(overlap):
     job = failing_slots(96, overlap=overlap)
@@ -101,7 +101,6 @@ def test_slot_that_keeps_failing_pushes_no_other_failure_off_the_list():
     assert queue_reruns(job.world, "failures") == 2
 
 
-@pytest.mark.extended_except(kind=["code"])
 @both_kinds
 @pytest.mark.parametrize("number", [0, 1], ids=["repaired", "succeeded"])
 def test_named_slot_that_has_succeeded_runs_with_a_warning_and_never_again(kind, number, caplog):
@@ -295,7 +294,6 @@ def test_catch_up_covers_the_slots_before_its_own(kind, event):
 # Long repairs
 
 
-@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, overlap):
@@ -314,7 +312,6 @@ def test_long_repair_tries_each_slot_once_while_the_job_keeps_its_turn(kind, ove
     assert (lost(job.world), job.world.run(slot(131)).status) == (list(map(slot, range(5, 60))), "success")
 
 
-@pytest.mark.extended
 def test_long_repair_names_the_slots_that_it_displaces():
     job = Incident("code", 4)
     job.duration_ms = 100_000
@@ -324,7 +321,6 @@ def test_long_repair_names_the_slots_that_it_displaces():
     assert (seen[-1].overlapped, lost(job.world), len(displaced_ms)) == ({"job": displaced_ms}, sorted(displaced_ms), 4)
 
 
-@pytest.mark.extended
 @both_kinds
 def test_long_repair_can_be_interrupted_and_repeated(kind):
     job = Incident(kind, 90, broken={45})

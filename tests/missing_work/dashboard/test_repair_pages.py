@@ -18,6 +18,8 @@ from tests.support.dashboard import Response, allow_all, confirm_plan, fetch, fr
 from tests.support.job_records import HOUR, START, Records
 from tests.support.stored_runs import run_queued
 
+pytestmark = pytest.mark.extended
+
 PLAN_BUTTONS = {"/": "rerun_all_missing", "/?filter=lost": "rerun_all_missing", "/job?name=sync": "rerun_missing"}
 
 
@@ -208,7 +210,6 @@ def repair_all(app):
     return "/" + fetch(app, "/act", fields).headers["Location"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(("hours", "warns", "has_limit"), [(1, False, False), (5, True, False), (41, True, True)])
 def test_plan_says_that_failures_do_not_end_the_repair(shop, hours, warns, has_limit):
     shop.fail_for(hours)

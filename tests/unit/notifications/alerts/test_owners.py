@@ -16,6 +16,8 @@ from leaselib._util.clock import to_ms
 from tests.support.waiting import until
 from tests.unit.notifications.alerts.alerts import look_for_unsent_alerts, report_presence
 
+pytestmark = pytest.mark.extended
+
 
 class Team:
     """A program with the job `NAME-export` and the handler `NAME-mail`. Its alert function is called `alert`."""
@@ -74,7 +76,6 @@ def memory():
     return MemoryStore()
 
 
-@pytest.mark.extended
 def test_each_program_hears_of_its_lost_slots_and_of_a_loss_of_data(start, store):
     teams = [start(store, name) for name in ("billing", "shop")]
     for team in teams:

@@ -21,6 +21,8 @@ from tests.support.runtime import WAIT_S, started
 from tests.support.waiting import until
 from tests.unit.notifications.alerts.alerts import look_for_unsent_alerts
 
+pytestmark = pytest.mark.extended
+
 START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
 
 
@@ -231,7 +233,6 @@ def test_job_that_loses_slots_again_for_the_same_reason_is_reported_after_an_hou
     assert len(site.subjects) == (1 if is_dismissed else 2)
 
 
-@pytest.mark.extended
 def test_deploy_that_adds_a_job_keeps_the_hourly_limit_for_lost_slots(site):
     site.scheduler.add(lambda ctx: None, Every(minutes=1), name="rates")
     with site.simulate(instances=1) as simulation:
@@ -351,7 +352,6 @@ def test_interrupted_rerun_is_reported_with_the_slot_that_it_repeats(site):
     assert site.texts[0].startswith("The run of job 'report' for 2026-03-02 00:00:00 UTC did not finish.")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("is_rerun", [False, True])
 def test_command_in_the_hang_alert_prevents_a_third_call_and_spares_the_next_run(site, capsys, is_rerun):
     attempts = []
@@ -403,7 +403,6 @@ def test_alert_about_a_hang_says_whether_another_call_starts_and_its_advice_work
         assert (phrase in site.texts[0]) is (max_attempts > 1)
 
 
-@pytest.mark.extended
 def test_simulation_reports_blocked_and_overdue_jobs(site):
     calls = []
 
