@@ -27,7 +27,10 @@ class Clients:
         self._calls = []
 
     def _call(self, method, function, *, repeats=True, latency_s=LATENCY_S, job=None, **fields):
-        """Call a function with a store of its own. With `repeats`, try again until the store responds."""
+        """Call a function with a store of its own, and return the call's journal entry.
+
+        With `repeats`, try again until the store responds.
+        """
         from leaselib import ConfigurationError, StoreError
 
         name = f"client-{next(self._numbers)}"
@@ -43,6 +46,7 @@ class Clients:
                         sleep_ms(5_000)
                     else:
                         call.update(ended_ms=now_ms(), error=str(error), refusal=getattr(error, "outcome", None))
+        return call
 
     def command(self, *arguments, job=None):
         self._call("command", lambda store: _run_command(store, *arguments), job=job, arguments=arguments)
@@ -151,8 +155,12 @@ class Clients:
             self.rerun_by_name(action.job, Random(action.at_ms).choice(slots_ms))
 
     def rerun_by_name(self, job, slot_ms):
+        """Return why the rerun was refused, or None."""
         slot, wait = from_ms(slot_ms), REQUEST_WAIT_MS / 1_000
-        self._call("run", lambda store: store.rerun(job, slot, wait=wait), repeats=False, job=job, slot_ms=slot_ms)
+        call = self._call(
+            "run", lambda store: store.rerun(job, slot, wait=wait), repeats=False, job=job, slot_ms=slot_ms
+        )
+        return call.get("refusal")
 
     def racing_reruns(self, action):
         """Let two operators ask for the same slot."""

@@ -91,7 +91,9 @@ def _rerun_cancelled_work(world, clients):
     for job, census in take_census(world, with_batches=True).items():
         for slot_ms in world.cancelled_work_ms(job):
             if slot_ms in census["failed_ms"] or any(first <= slot_ms <= last for first, last in census["lost"]):
-                clients.rerun_by_name(job, slot_ms)
+                if clients.rerun_by_name(job, slot_ms) == "overlap":  # The error says to wait for the current run.
+                    wait_until(lambda: all(call["ended_ms"] for call in world.calls()))
+                    clients.rerun_by_name(job, slot_ms)
                 _wait_for_reruns(world)
 
 
