@@ -21,7 +21,7 @@ MAX_ROUNDS = 8
 def repair_everything(world, clients):
     world.is_evening = True
     world.log("evening")
-    wait_until(lambda: all(call["ended_ms"] for call in world.calls()))
+    _wait_for_calls(world)
     flags = _flags_of_rerun()  # Release 0.4 lacks three of the flags.
     most_failures = max((len(census["failed_ms"]) for census in take_census(world).values()), default=0)
     for view in _overview(world):
@@ -92,7 +92,7 @@ def _rerun_cancelled_work(world, clients):
         for slot_ms in world.cancelled_work_ms(job):
             if slot_ms in census["failed_ms"] or any(first <= slot_ms <= last for first, last in census["lost"]):
                 if clients.rerun_by_name(job, slot_ms) == "overlap":  # The error says to wait for the current run.
-                    wait_until(lambda: all(call["ended_ms"] for call in world.calls()))
+                    _wait_for_calls(world)
                     clients.rerun_by_name(job, slot_ms)
                 _wait_for_reruns(world)
 
@@ -119,6 +119,10 @@ def _overview(world):
 
     world.shared.set_server_clock()
     return overview(world.shared.store, timeout=REAL_TIMEOUT_S)
+
+
+def _wait_for_calls(world):
+    wait_until(lambda: all(call["ended_ms"] for call in world.calls()))
 
 
 def _wait_for_reruns(world):
