@@ -14,7 +14,9 @@ from pathlib import Path
 import pytest
 
 import leaselib
+from leaselib._model.records import first_attempt
 from leaselib._model.requests import Heartbeat
+from leaselib._model.rules.runs import close_dead_run
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis import _script
 from tests.support.history import History, JobProfile, audit, check
@@ -263,6 +265,22 @@ def test_direct_change_in_sql_is_reported(audited: Audited, name: str) -> None:
     change(audited)
     found = check(audited.history())
     assert invariant in {violation.id for violation in found}, found
+
+
+@pytest.mark.parametrize(
+    ("overlap", "now_ms", "is_reported"),
+    [("skip", 700_000, False), ("mixed", 700_000, False), ("allow", 700_000, True), ("mixed", 1_000_100, True)],
+)
+def test_older_slot_may_close_a_dead_run_only_with_skip_and_a_clock_set_back(overlap, now_ms, is_reported):
+    """The audit does not know the options of stored jobs, so their overlap counts as `mixed`."""
+    newer = first_attempt(claim_request(JOB, 1_000_000, "newer"), 1_000_000, fence=1_000_000)
+    released = newer._replace(released=True, handovers=1, lease_end_ms=now_ms)
+    older = first_attempt(claim_request(JOB, 700_000, "older"), now_ms, fence=1_000_100)
+    writes = [(1, newer), (2, released), (3, older), (3, close_dead_run(released, now_ms, "superseded"))]
+    changes = [audit.Change(transaction, JOB, run.slot_ms, run) for transaction, run in writes]
+    profile = dataclasses.replace(audit.UNKNOWN_PROFILE, overlap=overlap)
+    found = check(History(audit.decisions(changes, {JOB: profile})))
+    assert ("S13" in {violation.id for violation in found}) == is_reported, found
 
 
 def test_batch_may_start_an_older_slot_and_close_a_run_without_attempts(audited: Audited) -> None:
