@@ -18,7 +18,8 @@ SECOND_RELEASE = "a793046"
 RELEASE_0_7 = "ee698593"
 RELEASE_0_8 = "62eb3865"
 RELEASE_0_9 = "5e1f780a"
-PREVIOUS_RELEASE = RELEASE_0_9
+RELEASE_1_0 = "4620bcec"
+PREVIOUS_RELEASE = RELEASE_1_0
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -31,6 +32,7 @@ RELEASES = (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_1_0,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 
