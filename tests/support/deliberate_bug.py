@@ -1,4 +1,4 @@
-"""Install the deliberate bug that a parent process is testing. See `tests.mutation`."""
+"""Install the deliberate bug that a parent process is testing. See `tests.search.mutation`."""
 
 import os
 
@@ -10,6 +10,6 @@ def install_deliberate_bug():
     if name := os.environ.get(BUG_VARIABLE):
         import pytest
 
-        from tests.mutation.bugs import BUGS
+        from tests.search.mutation.bugs import BUGS
 
         BUGS[name].install(pytest.MonkeyPatch())

@@ -12,17 +12,17 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.random_operations.explorer import Walk
-from tests.seeded_core import runner
-from tests.seeded_core.generator import LONG_RUN_SEEDS, make_plan
-from tests.seeded_core.real_store import check_plan_on
-from tests.stress.checks import check_report, run_scenario
-from tests.stress.scenarios import make_scenario
+from tests.search.random_operations.explorer import Walk
+from tests.search.seeded_core import runner
+from tests.search.seeded_core.generator import LONG_RUN_SEEDS, make_plan
+from tests.search.seeded_core.real_store import check_plan_on
+from tests.search.stress.checks import check_report, run_scenario
+from tests.search.stress.scenarios import make_scenario
+from tests.search.workdays.runner import run_day
 from tests.support.deliberate_bug import BUG_VARIABLE
 from tests.support.programs import PROJECT_ROOT
 from tests.support.store_registry import STORES
 from tests.support.virtual_programs import empty_stores
-from tests.workdays.runner import run_day
 
 MAX_SEEDS = 400
 MAX_DAYS = 40

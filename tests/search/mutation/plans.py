@@ -1,6 +1,6 @@
 """Select the seeded core's plans that can expose a bug."""
 
-from tests.seeded_core.generator import LONG_RUN_SEEDS
+from tests.search.seeded_core.generator import LONG_RUN_SEEDS
 
 
 def has_fault(kind):

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.mutation.bugs import BUGS
-from tests.mutation.detectors import installed
-from tests.seeded_core import runner
+from tests.search.mutation.bugs import BUGS
+from tests.search.mutation.detectors import installed
+from tests.search.seeded_core import runner
 from tests.support.history import INVARIANTS
 
 PAIRS = [

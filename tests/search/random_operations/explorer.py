@@ -16,7 +16,7 @@ from leaselib._model.enums import Overlap
 from leaselib._model.records import ClaimRequest, ClaimResponse
 from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms
-from tests.random_operations.reference import Reference
+from tests.search.random_operations.reference import Reference
 from tests.support.history.base import Entry
 from tests.support.history.decisions import Report, check
 

@@ -14,7 +14,7 @@ from leaselib._model.records import ClaimRequest, ClaimResponse
 from leaselib._model.requests import Cancel, DeleteExpiredJob, FindJobs, Finish, Heartbeat, Purge, UpdateJobMetadata
 from leaselib._model.views import Run
 from leaselib._util.clock import from_ms, to_ms
-from tests.random_operations.reference import Reference
+from tests.search.random_operations.reference import Reference
 from tests.support.store_registry import StoreUnderTest
 
 TOLERANCE = timedelta(milliseconds=1)

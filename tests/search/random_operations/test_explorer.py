@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from leaselib._model.records import ClaimResponse
-from tests.random_operations.explorer import Walk
+from tests.search.random_operations.explorer import Walk
 
 QUICK_SEEDS = range(400)
 MORE_SEEDS = range(400, 1_500)

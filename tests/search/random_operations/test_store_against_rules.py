@@ -24,8 +24,8 @@ from leaselib._model import registry
 from leaselib._model.records import ClaimRequest, ClaimResponse, RunRecord
 from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms, to_ms
-from tests.random_operations.explorer import GAP_MS, JOB, Walk
-from tests.random_operations.side_by_side import HANDLERS, WHOLE_INDEXES, SideBySide, options_of
+from tests.search.random_operations.explorer import GAP_MS, JOB, Walk
+from tests.search.random_operations.side_by_side import HANDLERS, WHOLE_INDEXES, SideBySide, options_of
 from tests.support.history.base import Entry
 from tests.support.history.decisions import check
 from tests.support.store_registry import StoreUnderTest

@@ -10,7 +10,7 @@ To add a fault:
 
 1. Draw it in `generator` from its own random generator. Adding it to `FAULTS` would change every seed's history.
 2. Apply it in `injector`, or in `network` if it affects requests. Relax as few invariants as possible for it.
-3. Add the situation that it should reach to `branches`, and a bug that only this fault reveals to `tests/mutation`.
+3. Add the situation that it should reach to `branches`, and a bug that only this fault reveals to `mutation`.
 
-See `python -m tests.seeded_core --help`.
+See `python -m tests.search.seeded_core --help`.
 """

@@ -9,16 +9,16 @@ import itertools
 import random
 import sys
 
-from tests.seeded_core import pairs, runner
-from tests.seeded_core.branches import BRANCHES
-from tests.seeded_core.generator import is_large_cluster, make_plan
-from tests.seeded_core.timeline import format_timeline, relative_times
+from tests.search.seeded_core import pairs, runner
+from tests.search.seeded_core.branches import BRANCHES
+from tests.search.seeded_core.generator import is_large_cluster, make_plan
+from tests.search.seeded_core.timeline import format_timeline, relative_times
 
 MAX_SHRUNK_FAILURES = 3
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.seeded_core", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.search.seeded_core", description=__doc__)
     parser.add_argument("--seeds", type=int, default=2_000, metavar="N", help="Run N seeds (default: 2000).")
     parser.add_argument("--first", type=int, metavar="SEED", help="Start here (default: 0, or random with --forever).")
     parser.add_argument("--jobs", type=int, default=2, metavar="N", help="Use N processes (default: 2).")

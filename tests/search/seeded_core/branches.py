@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from tests.seeded_core.plan import OPERATOR_ACTIONS
+from tests.search.seeded_core.plan import OPERATOR_ACTIONS
 from tests.support.history.job_model import has_lapsed
 
 BRANCHES = (

@@ -10,9 +10,9 @@ from collections import Counter, defaultdict
 
 from leaselib._housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
-from tests.seeded_core.cluster import Cluster
-from tests.seeded_core.plan import OUTAGES
-from tests.seeded_core.store import RecordingStore
+from tests.search.seeded_core.cluster import Cluster
+from tests.search.seeded_core.plan import OUTAGES
+from tests.search.seeded_core.store import RecordingStore
 from tests.support import history
 from tests.support.harness import START_MS
 from tests.support.history import Violation, guarantees, liveness, processes

@@ -11,11 +11,11 @@ import json
 from collections import Counter
 from random import Random
 
-from tests.seeded_core.injector import FaultInjector
-from tests.seeded_core.member import Member
-from tests.seeded_core.monitor import THAW_MS
-from tests.seeded_core.plan import DISTURBANCES, MAX_REQUEST_MS, SLOWDOWNS
-from tests.seeded_core.store import RecordingStore
+from tests.search.seeded_core.injector import FaultInjector
+from tests.search.seeded_core.member import Member
+from tests.search.seeded_core.monitor import THAW_MS
+from tests.search.seeded_core.plan import DISTURBANCES, MAX_REQUEST_MS, SLOWDOWNS
+from tests.search.seeded_core.store import RecordingStore
 from tests.support.harness import START_MS, StoreClock, Work, World
 from tests.support.history import Entry, History, JobProfile
 from tests.support.history.job_model import has_lapsed

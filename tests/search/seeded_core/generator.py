@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
-from tests.seeded_core.plan import (
+from tests.search.seeded_core.plan import (
     FAULTS,
     OPERATOR_ACTIONS,
     PERMANENT_FAULTS,

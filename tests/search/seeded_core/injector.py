@@ -11,8 +11,8 @@ from leaselib._model.missing.ranges import oldest_first
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.schedules import Every
-from tests.seeded_core.plan import OPERATOR_ACTIONS, RUNNER, SPLIT, WINDOW_FAULTS
-from tests.seeded_core.split_brain import OldPrimary
+from tests.search.seeded_core.plan import OPERATOR_ACTIONS, RUNNER, SPLIT, WINDOW_FAULTS
+from tests.search.seeded_core.split_brain import OldPrimary
 from tests.support.harness import START_MS
 
 ACTOR = "ann"

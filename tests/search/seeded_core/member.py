@@ -8,8 +8,8 @@ from leaselib._core import AttemptState, InstanceState, Timing, WorkerCapacity
 from leaselib._model.entries import Progress
 from leaselib._model.records import ClaimResponse
 from leaselib.errors import StoreError
-from tests.seeded_core.monitor import Monitor
-from tests.seeded_core.network import Transmission, choose_route
+from tests.search.seeded_core.monitor import Monitor
+from tests.search.seeded_core.network import Transmission, choose_route
 from tests.support.harness import START_MS, Instance
 
 MILLION = 1_000_000

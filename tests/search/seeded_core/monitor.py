@@ -6,8 +6,8 @@ from collections import Counter
 from itertools import pairwise
 
 from leaselib._core import AttemptState
-from tests.seeded_core.network import MAX_LATENCY_MS
-from tests.seeded_core.plan import MAX_REQUEST_MS
+from tests.search.seeded_core.network import MAX_LATENCY_MS
+from tests.search.seeded_core.plan import MAX_REQUEST_MS
 from tests.support.harness import START_MS
 from tests.support.history import Violation, liveness
 

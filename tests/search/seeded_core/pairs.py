@@ -6,8 +6,8 @@ second hits the same instance in one plan and the other instance in another.
 
 import itertools
 
-from tests.seeded_core.cluster import Cluster
-from tests.seeded_core.plan import FAULTS, STORE_FAULTS, Fault, Host, JobPlan, Plan
+from tests.search.seeded_core.cluster import Cluster
+from tests.search.seeded_core.plan import FAULTS, STORE_FAULTS, Fault, Host, JobPlan, Plan
 from tests.support.harness import START_MS
 
 JOB = "job-0"

@@ -24,9 +24,9 @@ from leaselib._model.requests import (
 )
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
-from tests.seeded_core.checks import check_plan
-from tests.seeded_core.plan import SPLIT
-from tests.seeded_core.store import RecordingStore
+from tests.search.seeded_core.checks import check_plan
+from tests.search.seeded_core.plan import SPLIT
+from tests.search.seeded_core.store import RecordingStore
 from tests.support.clock_shim import SteppedClock
 from tests.support.frozen_clock import freeze_clock
 

@@ -8,11 +8,11 @@ import traceback
 from collections import Counter
 from dataclasses import dataclass, field
 
-from tests.seeded_core.branches import BRANCHES, count_branches
-from tests.seeded_core.checks import check_plan
-from tests.seeded_core.generator import make_plan
-from tests.seeded_core.plan import Plan
-from tests.seeded_core.timeline import relative_times
+from tests.search.seeded_core.branches import BRANCHES, count_branches
+from tests.search.seeded_core.checks import check_plan
+from tests.search.seeded_core.generator import make_plan
+from tests.search.seeded_core.plan import Plan
+from tests.search.seeded_core.timeline import relative_times
 from tests.support.history import Violation
 
 MAX_SHRINK_RUNS = 200
@@ -112,6 +112,6 @@ def describe_failure(result):
         *map(str, plan.jobs),
         f"instances={len(plan.hosts)} workers={plan.workers} shard={plan.shard!r} settled_ms={plan.settled_ms}",
         *(f"fault {index}: {plan.faults[index]}" for index in kept),
-        f"replay: {shlex.quote(sys.executable)} -m tests.seeded_core --seed {plan.seed} --faults {faults}",
+        f"replay: {shlex.quote(sys.executable)} -m tests.search.seeded_core --seed {plan.seed} --faults {faults}",
     ]
     return "\n  ".join(lines)

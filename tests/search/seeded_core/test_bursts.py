@@ -6,9 +6,9 @@ from random import Random
 import pytest
 
 from leaselib._core.claims.previews import Contention
-from tests.seeded_core import generator, runner
-from tests.seeded_core.real_store import check_plan_on
-from tests.seeded_core.timeline import relative_times
+from tests.search.seeded_core import generator, runner
+from tests.search.seeded_core.real_store import check_plan_on
+from tests.search.seeded_core.timeline import relative_times
 from tests.support.store_registry import STORES
 
 JOB_COUNT = 8

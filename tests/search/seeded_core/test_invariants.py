@@ -12,14 +12,14 @@ from leaselib._core import Coordinator
 from leaselib._core.shard import ShardState
 from leaselib._model.missing import ranges
 from leaselib._util.clock import from_ms
-from tests.mutation.table import edit_source
-from tests.seeded_core import pairs, runner, split_brain
-from tests.seeded_core.branches import BRANCHES
-from tests.seeded_core.checks import check_plan
-from tests.seeded_core.generator import MIN_SLOTS, make_plan
-from tests.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
-from tests.seeded_core.store import RecordingStore
-from tests.seeded_core.timeline import format_timeline
+from tests.search.mutation.table import edit_source
+from tests.search.seeded_core import pairs, runner, split_brain
+from tests.search.seeded_core.branches import BRANCHES
+from tests.search.seeded_core.checks import check_plan
+from tests.search.seeded_core.generator import MIN_SLOTS, make_plan
+from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
+from tests.search.seeded_core.store import RecordingStore
+from tests.search.seeded_core.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
 from tests.support.history import History, processes
 
@@ -219,4 +219,4 @@ def test_exception_is_reported_with_a_replay_command(monkeypatch):
     assert [violation.id for violation in result.violations] == ["crash"]
     text = runner.describe_failure(result)
     assert "ZeroDivisionError" in text
-    assert f"replay: {shlex.quote(sys.executable)} -m tests.seeded_core --seed 0 --faults none" in text
+    assert f"replay: {shlex.quote(sys.executable)} -m tests.search.seeded_core --seed 0 --faults none" in text

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.seeded_core.generator import LONG_RUN_SEEDS, make_plan
-from tests.seeded_core.real_store import check_plan_on
-from tests.seeded_core.timeline import relative_times
+from tests.search.seeded_core.generator import LONG_RUN_SEEDS, make_plan
+from tests.search.seeded_core.real_store import check_plan_on
+from tests.search.seeded_core.timeline import relative_times
 from tests.support.store_registry import STORES
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]

@@ -1,6 +1,6 @@
 """Count leaselib's function calls in all threads, on virtual time, and print them as JSON.
 
-Usage: python -m tests.stress.calls EMPTY_FOLDER
+Usage: python -m tests.search.stress.calls EMPTY_FOLDER
 
 The program imports leaselib only after virtual threads have been installed.
 """

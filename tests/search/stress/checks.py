@@ -1,6 +1,6 @@
 """Run a stress scenario in a child process and check its report."""
 
-from tests.stress.scenarios import HEARTBEAT_S
+from tests.search.stress.scenarios import HEARTBEAT_S
 from tests.support.history import Violation, guarantees
 from tests.support.programs import PROJECT_ROOT
 from tests.support.virtual_programs import run_program
@@ -14,7 +14,7 @@ PENDING_S = 61
 
 def run_scenario(workload, seed, store_arguments=(), package_root=PROJECT_ROOT):
     """Run a scenario with the leaselib package in `package_root`, and return the program's report."""
-    return run_program("tests.stress.program", [workload, seed, *store_arguments], package_root)
+    return run_program("tests.search.stress.program", [workload, seed, *store_arguments], package_root)
 
 
 def check_report(scenario, report):

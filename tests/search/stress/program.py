@@ -1,6 +1,6 @@
 """Run one stress scenario on virtual time and print what happened as JSON.
 
-Usage: python -m tests.stress.program WORKLOAD SEED [STORE_URL [SERVER_CLOCK_FILE]]
+Usage: python -m tests.search.stress.program WORKLOAD SEED [STORE_URL [SERVER_CLOCK_FILE]]
 
 The program also works with the previous release on PYTHONPATH. It imports leaselib only after virtual threads have been
 installed.
@@ -12,7 +12,7 @@ import sys
 import time
 from itertools import pairwise
 
-from tests.stress.scenarios import HEARTBEAT_S, LEASE_S, make_scenario
+from tests.search.stress.scenarios import HEARTBEAT_S, LEASE_S, make_scenario
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore

@@ -12,7 +12,7 @@ MAX_CALLS = {"scheduled run": 206, "one-off": 370, "put_job": 226}
 
 @pytest.mark.extended
 def test_calls_stay_within_their_limits(tmp_path):
-    report = run_program("tests.stress.calls", [tmp_path])
+    report = run_program("tests.search.stress.calls", [tmp_path])
     for work, limit in MAX_CALLS.items():
         by_file = {file: round(calls, 1) for file, calls in sorted(report[work].items())}
         assert limit / 2 < sum(report[work].values()) <= limit, f"Calls per {work}: {by_file}"

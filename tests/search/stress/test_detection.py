@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.stress.checks import check_report, run_scenario
-from tests.stress.scenarios import make_scenario
+from tests.search.stress.checks import check_report, run_scenario
+from tests.search.stress.scenarios import make_scenario
 from tests.support.releases import SECOND_RELEASE, extract_release
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(600)]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.stress.checks import check_report, run_scenario
-from tests.stress.scenarios import WORKLOADS, make_scenario
+from tests.search.stress.checks import check_report, run_scenario
+from tests.search.stress.scenarios import WORKLOADS, make_scenario
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 

@@ -45,7 +45,9 @@ Seeds
 Replaying and comparing
 -----------------------
 
-A day replays exactly; see `python -m tests.workdays --help`. To show that a refactoring changes no behavior, compare
+A day replays exactly; see `python -m tests.search.workdays --help`.
+
+To show that a refactoring changes no behavior, compare
 the output of `--digest` with that for the earlier checkout, given by `--package`. A digest covers every call, event,
 claim and write with its virtual time, but no private name and no error text. Each lock operation takes virtual time, so
 adding or removing one also changes it.

@@ -9,14 +9,14 @@ import tempfile
 from collections import defaultdict
 from pathlib import Path
 
-from tests.seeded_core.runner import shrink_indexes
+from tests.search.seeded_core.runner import shrink_indexes
+from tests.search.workdays.runner import plan_of, run_day
 from tests.support.programs import PROJECT_ROOT
 from tests.support.virtual_programs import BACKENDS, empty_stores
-from tests.workdays.runner import plan_of, run_day
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.workdays", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.search.workdays", description=__doc__)
     parser.add_argument("--seeds", type=int, default=20, metavar="N", help="Run N seeds (default: 20).")
     parser.add_argument("--first", type=int, default=0, metavar="SEED", help="Start here (default: 0).")
     parser.add_argument("--seed", type=int, help="Replay one seed and print its journal.")

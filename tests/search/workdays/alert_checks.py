@@ -3,8 +3,8 @@
 from collections import Counter
 from itertools import groupby
 
+from tests.search.workdays.plan import DEFAULT_MAX_LATE_MS, Definition
 from tests.support.history import Violation
-from tests.workdays.plan import DEFAULT_MAX_LATE_MS, Definition
 
 OVERDUE_GRACE_MS = 15_000
 SCAN_MS = 2_000

@@ -5,9 +5,9 @@ import re
 from datetime import datetime
 from itertools import product
 
+from tests.search.workdays.world import START_MS, to_ms
 from tests.support.virtual_stores import REAL_TIMEOUT_S
 from tests.support.virtual_threads import KERNEL
-from tests.workdays.world import START_MS, to_ms
 
 TIME = r"(\d{4}-\d\d-\d\dT[\d:.]+)Z"
 SLOTS = re.compile(f"{TIME}(?: to {TIME})?")

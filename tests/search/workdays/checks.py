@@ -7,15 +7,14 @@ from collections import Counter
 from dataclasses import dataclass
 from itertools import pairwise
 
-from tests.support.history import Violation
-from tests.workdays import workers
-from tests.workdays.alert_checks import check_alerts
-from tests.workdays.client_checks import check_clients
-from tests.workdays.day import POLL_MS, START_UP_MS, TRIED, source_of
-from tests.workdays.ledger import check_ledger, listed_slots
-from tests.workdays.list_checks import check_list
-from tests.workdays.overlaps import blocking_attempts, displaces_since_ms, queue_refused_ms
-from tests.workdays.plan import (
+from tests.search.workdays import workers
+from tests.search.workdays.alert_checks import check_alerts
+from tests.search.workdays.client_checks import check_clients
+from tests.search.workdays.day import POLL_MS, START_UP_MS, TRIED, source_of
+from tests.search.workdays.ledger import check_ledger, listed_slots
+from tests.search.workdays.list_checks import check_list
+from tests.search.workdays.overlaps import blocking_attempts, displaces_since_ms, queue_refused_ms
+from tests.search.workdays.plan import (
     CODE,
     DEFAULT_CATCH_UP_MS,
     DEFAULT_MAX_LATE_MS,
@@ -24,8 +23,9 @@ from tests.workdays.plan import (
     RECORDING_MS,
     Definition,
 )
-from tests.workdays.recovery_checks import check_crash_loops, check_recovery
-from tests.workdays.work_checks import check_work
+from tests.search.workdays.recovery_checks import check_crash_loops, check_recovery
+from tests.search.workdays.work_checks import check_work
+from tests.support.history import Violation
 
 CUTOFF_MS = 1_000
 """A slot is no longer started this close to the next one."""

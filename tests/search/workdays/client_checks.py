@@ -2,11 +2,11 @@
 
 import math
 
+from tests.search.workdays import workers
+from tests.search.workdays.day import source_of
+from tests.search.workdays.ledger import listed_slots
+from tests.search.workdays.plan import HEARTBEAT_MS, Definition
 from tests.support.history import Violation
-from tests.workdays import workers
-from tests.workdays.day import source_of
-from tests.workdays.ledger import listed_slots
-from tests.workdays.plan import HEARTBEAT_MS, Definition
 
 
 def check_clients(day, job):

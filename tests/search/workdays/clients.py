@@ -7,9 +7,9 @@ from contextlib import closing
 from dataclasses import asdict, replace
 from random import Random
 
-from tests.workdays.census import take_census
-from tests.workdays.plan import RECORDING_MS, REQUEST_WAIT_MS, Definition
-from tests.workdays.world import MAX_WAIT_MS, from_ms, now_ms, options_of, sleep_ms, to_ms, wait_until
+from tests.search.workdays.census import take_census
+from tests.search.workdays.plan import RECORDING_MS, REQUEST_WAIT_MS, Definition
+from tests.search.workdays.world import MAX_WAIT_MS, from_ms, now_ms, options_of, sleep_ms, to_ms, wait_until
 
 LATENCY_S = 0.3
 """Clients are slow, so that runs often start between an edit's read and its write."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from itertools import groupby
 from types import SimpleNamespace
 
-from tests.workdays.plan import CODE, HEARTBEAT_MS, Definition
+from tests.search.workdays.plan import CODE, HEARTBEAT_MS, Definition
 
 START_UP_MS = 1_500
 """An instance has loaded and registered its jobs this long after it has started."""

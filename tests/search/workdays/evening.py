@@ -5,10 +5,10 @@ import re
 import threading
 from contextlib import redirect_stdout, suppress
 
+from tests.search.workdays.census import take_census
+from tests.search.workdays.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
+from tests.search.workdays.world import MAX_WAIT_MS, now_ms, sleep_ms, to_ms, wait_until
 from tests.support.virtual_stores import REAL_TIMEOUT_S
-from tests.workdays.census import take_census
-from tests.workdays.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
-from tests.workdays.world import MAX_WAIT_MS, now_ms, sleep_ms, to_ms, wait_until
 
 KEPT_FAILURES = 100
 QUEUE_SIZE = 40

@@ -21,10 +21,10 @@ The exemptions are:
 from itertools import pairwise
 from types import SimpleNamespace
 
+from tests.search.workdays.day import TRIED, work_of
+from tests.search.workdays.overlaps import blocking_attempts, is_skipped_by_pause
+from tests.search.workdays.plan import DEFAULT_MAX_LATE_MS, RECORDING_MS, Definition
 from tests.support.history import Violation
-from tests.workdays.day import TRIED, work_of
-from tests.workdays.overlaps import blocking_attempts, is_skipped_by_pause
-from tests.workdays.plan import DEFAULT_MAX_LATE_MS, RECORDING_MS, Definition
 
 WRITE_DELAY_MS = 1_000
 """The time from reading the store's clock to writing a new schedule."""

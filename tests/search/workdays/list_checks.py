@@ -15,11 +15,11 @@ import math
 from collections import defaultdict
 from itertools import pairwise
 
+from tests.search.workdays.day import work_of
+from tests.search.workdays.overlaps import blocking_attempts, is_skipped_by_pause, is_skipped_by_run, was_queued_behind
+from tests.search.workdays.plan import LEASE_MS, RECORDING_MS
+from tests.search.workdays.work_checks import client_of, dismissed_slots
 from tests.support.history import Violation
-from tests.workdays.day import work_of
-from tests.workdays.overlaps import blocking_attempts, is_skipped_by_pause, is_skipped_by_run, was_queued_behind
-from tests.workdays.plan import LEASE_MS, RECORDING_MS
-from tests.workdays.work_checks import client_of, dismissed_slots
 
 MAX_STALL_MS = 55_000
 """A hung call counts for a minute after its instance's last report, which precedes a stall by a few seconds."""

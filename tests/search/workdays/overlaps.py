@@ -13,7 +13,7 @@ A slot that comes due during an earlier run is skipped. A run displaces these sl
 import math
 from itertools import pairwise
 
-from tests.workdays.plan import DEFAULT_CATCH_UP_MS, JITTER_MS
+from tests.search.workdays.plan import DEFAULT_CATCH_UP_MS, JITTER_MS
 
 
 def is_skipped_by_pause(day, job, slot_ms, now_ms):

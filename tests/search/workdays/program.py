@@ -1,6 +1,6 @@
 """Execute a day on virtual time through the public API, and print its journal as JSON.
 
-Usage: python -m tests.workdays.program SEED ACTION_INDEXES [STORE_URL [SERVER_CLOCK_FILE]]
+Usage: python -m tests.search.workdays.program SEED ACTION_INDEXES [STORE_URL [SERVER_CLOCK_FILE]]
 
 The program imports leaselib only after virtual threads have been installed.
 """
@@ -17,13 +17,10 @@ from dataclasses import asdict, replace
 from functools import partialmethod
 from random import Random
 
-from tests.support import virtual_threads
-from tests.support.deliberate_bug import install_deliberate_bug
-from tests.support.virtual_threads import KERNEL
-from tests.workdays.census import DropWarnings, take_census
-from tests.workdays.clients import Clients
-from tests.workdays.evening import repair_everything
-from tests.workdays.plan import (
+from tests.search.workdays.census import DropWarnings, take_census
+from tests.search.workdays.clients import Clients
+from tests.search.workdays.evening import repair_everything
+from tests.search.workdays.plan import (
     CENSUS_INTERVAL_MS,
     CODE,
     DEFINING_ACTIONS,
@@ -33,7 +30,10 @@ from tests.workdays.plan import (
     MAX_LAG_MS,
     make_plan,
 )
-from tests.workdays.world import World, now_ms, options_of, sleep_ms, to_ms
+from tests.search.workdays.world import World, now_ms, options_of, sleep_ms, to_ms
+from tests.support import virtual_threads
+from tests.support.deliberate_bug import install_deliberate_bug
+from tests.support.virtual_threads import KERNEL
 
 CALM_MS = 70_000
 """The evening begins this long after the last action and the last start of a job from a batch."""

@@ -2,11 +2,11 @@
 
 from collections import Counter
 
+from tests.search.workdays import workers
+from tests.search.workdays.day import source_of, work_of
+from tests.search.workdays.list_checks import listed_in
+from tests.search.workdays.plan import HEARTBEAT_MS
 from tests.support.history import Violation
-from tests.workdays import workers
-from tests.workdays.day import source_of, work_of
-from tests.workdays.list_checks import listed_in
-from tests.workdays.plan import HEARTBEAT_MS
 
 DEFAULT_MAX_ATTEMPTS = 3
 MIN_CRASH_LOOPS = 8

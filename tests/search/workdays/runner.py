@@ -4,13 +4,13 @@ import json
 import shlex
 import sys
 
+from tests.search.workdays.checks import check_day
+from tests.search.workdays.day import Day
+from tests.search.workdays.plan import make_plan
+from tests.search.workdays.reminders.checks import check_reminders
+from tests.search.workdays.reminders.plan import FIRST_REMINDER_SEED, make_reminder_plan
 from tests.support.programs import PROJECT_ROOT
 from tests.support.virtual_programs import run_program
-from tests.workdays.checks import check_day
-from tests.workdays.day import Day
-from tests.workdays.plan import make_plan
-from tests.workdays.reminders.checks import check_reminders
-from tests.workdays.reminders.plan import FIRST_REMINDER_SEED, make_reminder_plan
 
 
 def plan_of(seed):
@@ -23,14 +23,14 @@ def run_day(seed, action_indexes=None, store_arguments=(), package_root=PROJECT_
         action_indexes = range(len(plan_of(seed).actions))
     arguments = [seed, json.dumps(list(action_indexes)), *store_arguments]
     if seed >= FIRST_REMINDER_SEED:
-        day = Day(run_program("tests.workdays.reminders.program", arguments, package_root))
+        day = Day(run_program("tests.search.workdays.reminders.program", arguments, package_root))
         return day, check_reminders(day)
-    day = Day(run_program("tests.workdays.program", arguments, package_root))
+    day = Day(run_program("tests.search.workdays.program", arguments, package_root))
     return day, check_day(day)
 
 
 def assert_days_pass(backend, seeds, new_store):
     for seed in seeds:
         _, violations = run_day(seed, store_arguments=new_store())
-        replay = f"{shlex.quote(sys.executable)} -m tests.workdays --store {backend} --seed {seed}"
+        replay = f"{shlex.quote(sys.executable)} -m tests.search.workdays --store {backend} --seed {seed}"
         assert not violations, "\n".join([*map(str, violations[:10]), f"replay: {replay}"])

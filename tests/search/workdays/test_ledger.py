@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.workdays.day import Day
-from tests.workdays.ledger import check_ledger
+from tests.search.workdays.day import Day
+from tests.search.workdays.ledger import check_ledger
 
 INTERVAL_MS = 20_000
 SLOT_MS = 20_000

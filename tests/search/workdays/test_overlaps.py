@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.workdays.day import Day
-from tests.workdays.overlaps import is_skipped_by_run
-from tests.workdays.plan import HOUR_MS, Definition
+from tests.search.workdays.day import Day
+from tests.search.workdays.overlaps import is_skipped_by_run
+from tests.search.workdays.plan import HOUR_MS, Definition
 
 INTERVAL_MS = 20_000
 SLOT_MS = 40_000

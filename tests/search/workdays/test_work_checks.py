@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.workdays.day import Day
-from tests.workdays.ledger import check_ledger
-from tests.workdays.work_checks import check_work
+from tests.search.workdays.day import Day
+from tests.search.workdays.ledger import check_ledger
+from tests.search.workdays.work_checks import check_work
 
 INTERVAL_MS = 1_000_000
 END_MS = 600_000

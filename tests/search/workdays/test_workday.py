@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from tests.search.workdays.runner import assert_days_pass, run_day
 from tests.support.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, extract_release
-from tests.workdays.runner import assert_days_pass, run_day
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 

@@ -7,10 +7,10 @@ import math
 from collections import defaultdict
 from itertools import combinations, pairwise
 
+from tests.search.workdays.day import TRIED, work_of
+from tests.search.workdays.ledger import listed_slots
+from tests.search.workdays.plan import RECORDING_MS
 from tests.support.history import Violation
-from tests.workdays.day import TRIED, work_of
-from tests.workdays.ledger import listed_slots
-from tests.workdays.plan import RECORDING_MS
 
 
 def check_work(day, job):

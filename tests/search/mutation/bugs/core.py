@@ -1,10 +1,10 @@
 """Deliberate bugs in the core."""
 
 from leaselib._core import AttemptState
-from tests.mutation.detectors import FailingTest, SeededCore, Stress, Workday
-from tests.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
-from tests.mutation.table import bug, edit, edit_source, wrapper
-from tests.seeded_core.generator import LONG_RUN_SEEDS
+from tests.search.mutation.detectors import FailingTest, SeededCore, Stress, Workday
+from tests.search.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
+from tests.search.mutation.table import bug, edit, edit_source, wrapper
+from tests.search.seeded_core.generator import LONG_RUN_SEEDS
 
 
 @wrapper("_core.state.attempt:ActiveAttempt.renew", SeededCore("S17"))

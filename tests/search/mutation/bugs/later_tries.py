@@ -1,7 +1,7 @@
 """Deliberate bugs in `ctx.retry_later()`."""
 
-from tests.mutation.detectors import Workday
-from tests.mutation.table import edit
+from tests.search.mutation.detectors import Workday
+from tests.search.mutation.table import edit
 
 edit(
     "takeover_ignores_the_stored_try",

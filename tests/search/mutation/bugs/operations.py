@@ -2,8 +2,8 @@
 
 from leaselib._operations.stored_jobs import put_planning
 from leaselib._util.clock import to_ms
-from tests.mutation.detectors import FailingTest, Workday
-from tests.mutation.table import edit, wrapper
+from tests.search.mutation.detectors import FailingTest, Workday
+from tests.search.mutation.table import edit, wrapper
 
 
 @wrapper("_operations.stored_jobs.put_planning:plan_put", Workday("S36", first=34))

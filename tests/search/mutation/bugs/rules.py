@@ -12,9 +12,9 @@ import pytest
 from leaselib._model import rules
 from leaselib._model.records import RunRecord
 from leaselib._model.rules import claims, jobs, limits, runs
-from tests.mutation.detectors import SeededCore, Walks
-from tests.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
-from tests.mutation.table import bug, edit, wrapper
+from tests.search.mutation.detectors import SeededCore, Walks
+from tests.search.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
+from tests.search.mutation.table import bug, edit, wrapper
 
 RULE_MODULES = (rules, claims, jobs, limits, runs)
 

@@ -2,9 +2,9 @@
 
 import time
 
-from tests.mutation import process_scenarios
-from tests.mutation.detectors import FailingTest, Scenario, Stress
-from tests.mutation.table import bug, edit, wrapper
+from tests.search.mutation import process_scenarios
+from tests.search.mutation.detectors import FailingTest, Scenario, Stress
+from tests.search.mutation.table import bug, edit, wrapper
 from tests.support.cluster import SLACK_S
 
 edit(

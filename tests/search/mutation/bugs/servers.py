@@ -1,7 +1,7 @@
 """Deliberate bugs in the Lua and SQL code, which mutmut cannot mutate."""
 
-from tests.mutation.detectors import FailingTest, SeededCoreOnStore, Stress
-from tests.mutation.table import bug, edit, edit_source
+from tests.search.mutation.detectors import FailingTest, SeededCoreOnStore, Stress
+from tests.search.mutation.table import bug, edit, edit_source
 
 edit(
     "lua_heartbeat_ignores_the_token",

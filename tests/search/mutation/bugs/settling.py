@@ -1,8 +1,8 @@
 """Deliberate bugs in the account of the slots that did not run."""
 
 from leaselib._model.rules import update_metadata
-from tests.mutation.detectors import Workday
-from tests.mutation.table import bug, edit, wrapper
+from tests.search.mutation.detectors import Workday
+from tests.search.mutation.table import bug, edit, wrapper
 
 # Settling
 

@@ -2,8 +2,8 @@
 
 from itertools import pairwise
 
+from tests.search.workdays.reminders.plan import DELAY_MS, TRIES
 from tests.support.history.base import Violation
-from tests.workdays.reminders.plan import DELAY_MS, TRIES
 
 
 def check_reminders(day):

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from tests.workdays.plan import DOWNTIMES_MS, Action, Plan, Program
+from tests.search.workdays.plan import DOWNTIMES_MS, Action, Plan, Program
 
 FIRST_REMINDER_SEED = 6_000
 TRIES = 4

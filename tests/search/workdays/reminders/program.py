@@ -1,4 +1,4 @@
-"""Execute a day of reminders on virtual time. Its arguments and output are those of `tests.workdays.program`."""
+"""Execute a day of reminders on virtual time. Its arguments and output are those of `tests.search.workdays.program`."""
 
 import contextlib
 import io
@@ -9,14 +9,14 @@ import sys
 import threading
 from collections import Counter, defaultdict
 
+from tests.search.workdays.clients import Clients
+from tests.search.workdays.plan import HEARTBEAT_MS, LEASE_MS, Definition
+from tests.search.workdays.program import CALM_MS, INSTANCE_LATENCY_S, ErrorLog, HandlerError
+from tests.search.workdays.reminders.plan import DELAY_MS, TRIES, make_reminder_plan
+from tests.search.workdays.world import World, now_ms, sleep_ms, to_ms, wait_until
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_threads import KERNEL
-from tests.workdays.clients import Clients
-from tests.workdays.plan import HEARTBEAT_MS, LEASE_MS, Definition
-from tests.workdays.program import CALM_MS, INSTANCE_LATENCY_S, ErrorLog, HandlerError
-from tests.workdays.reminders.plan import DELAY_MS, TRIES, make_reminder_plan
-from tests.workdays.world import World, now_ms, sleep_ms, to_ms, wait_until
 
 
 class ReminderWorld(World):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.workdays.runner import assert_days_pass
+from tests.search.workdays.runner import assert_days_pass
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
