@@ -17,7 +17,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from leaselib._util.validation import check_bool, check_int, check_name
 from leaselib.errors import ConfigurationError
-from leaselib.stores._connection import MAX_IDLE_CONNECTIONS
+from leaselib.stores._pool import MAX_IDLE_CONNECTIONS
 from leaselib.stores._tcp import KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S
 from leaselib.stores._urls import clean_url, may_hold_a_password, unknown_parameter
 from leaselib.stores.postgres._schema import DEFAULT_SCHEMA, UNCONFIRMED_PUBLIC_SCHEMA, check_schema

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from leaselib.stores._connection import MAX_IDLE_CONNECTIONS
+from leaselib.stores._pool import MAX_IDLE_CONNECTIONS
 from tests.support.production import JOBS, SETUPS, WORKERS, deploy
 from tests.support.releases import extract_release
 from tests.support.waiting import until

@@ -5,7 +5,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from leaselib import MemoryStore, StoreError
-from leaselib.stores._connection import ConnectionPool
+from leaselib.stores._pool import ConnectionPool
 
 
 def test_idle_connection_is_reused():
