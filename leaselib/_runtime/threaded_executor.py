@@ -88,6 +88,10 @@ class ThreadedExecutor(Executor):
             yield
             self._heartbeats.alarm.wake_by(self.attempt.due_ms())
 
+    def _send_first_progress(self) -> None:
+        if not self._group.in_forked_child():  # A child's reports reach nobody, but must not end it.
+            super()._send_first_progress()
+
     def _await_heartbeat(self, until: Callable[[], bool]) -> None:
         began_ms = clock.SYSTEM.boot_ms()
         with self._group.lock:
