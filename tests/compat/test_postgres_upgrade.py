@@ -11,7 +11,7 @@ from tests.support.postgres_schemas import describe_schema
 from tests.support.postgres_servers import postgres_server
 from tests.support.releases import RELEASES, extract_release
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.every_commit]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 CREATE_SCHEMA = """
 import os, sys, leaselib

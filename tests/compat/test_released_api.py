@@ -15,7 +15,7 @@ from tests.docs.api.outline import PAGES
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import PREVIOUS_RELEASE, extract_release
 
-pytestmark = [pytest.mark.long, pytest.mark.system, pytest.mark.every_commit]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 # A release may change constants and private base classes. runtime_api.py lists the public bases.
 ALLOWED_KINDS = (griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.CLASS_REMOVED_BASE)

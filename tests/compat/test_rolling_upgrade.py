@@ -12,7 +12,7 @@ from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import FIRST_RELEASE, PREVIOUS_RELEASE, SECOND_RELEASE, extract_release
 from tests.system.chaos.runner import STORES, dedicated_store
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(180), pytest.mark.every_commit]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(180)]
 
 LEASE_S = 5
 TIMEOUT_S = 30

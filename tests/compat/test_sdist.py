@@ -16,7 +16,7 @@ from markdown_it import MarkdownIt
 
 from tests.support.programs import PROJECT_ROOT, require_program
 
-pytestmark = [pytest.mark.long, pytest.mark.system, pytest.mark.every_commit]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 LEFTOVERS = {
     "leaselib/docs/examples/django/db.sqlite3",

@@ -11,9 +11,10 @@ import pytest
 from leaselib._model.views import Attempt, Run
 from leaselib.errors import ConfigurationError
 from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
+from tests.support.store_registry import each_store
 
 
-@pytest.mark.long_except(store_name=["memory"])
+@each_store("memory", others=pytest.mark.release)
 @pytest.mark.parametrize(
     "options",
     [

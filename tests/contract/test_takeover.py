@@ -14,6 +14,7 @@ from leaselib import At, Every, Scheduler, open_store
 from leaselib._util.clock import SYSTEM
 from tests.support.claims import due, win
 from tests.support.dict_store import DictStore
+from tests.support.store_registry import each_store
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.timing
@@ -74,7 +75,7 @@ def backup(store):
 
 
 @pytest.mark.parametrize(("reason", "overlap"), [("scheduled", "skip"), ("catch-up", "allow"), ("manual", "skip")])
-@pytest.mark.extended_except(store_name=["memory"])
+@each_store("memory", others=pytest.mark.slow)
 def test_run_that_the_backup_never_claimed_is_taken_over(store, backup, reason, overlap):
     backup.register(NEVER, overlap=overlap)
     backup.run_once()
@@ -82,7 +83,7 @@ def test_run_that_the_backup_never_claimed_is_taken_over(store, backup, reason, 
     assert backup.assert_takes_over(abandoned).reason == "takeover"
 
 
-@pytest.mark.extended_except(store_name=["memory"])
+@each_store("memory", others=pytest.mark.slow)
 def test_slot_that_the_backup_skipped_as_an_overlap_is_taken_over(store, backup):
     previous = win(store, due(store), lease=60)
     slot = due(store, 2)

@@ -68,7 +68,7 @@ def test_comparison_ignores_only_what_varies():
     assert not matches(shown, "10:30:00Z failed 1 instance-2 2 min\nA new hint\n")
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("program", ["flask", "manage.py"])
 def test_quickstart(project, program):
@@ -93,7 +93,7 @@ def test_quickstart(project, program):
         check_page("quickstart.md", lambda arguments: project.run(program, "leaselib", *arguments))
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_concepts_history_and_repairs(load_example, cli_on):
     send = Mock(side_effect=[None, ConnectionError("no answer"), None, None, None])
     scheduler = load_example(pages.example("concepts.md", "def report"), print=send)["scheduler"]
@@ -108,7 +108,7 @@ def test_concepts_history_and_repairs(load_example, cli_on):
     assert [call.args[1].hour for call in send.call_args_list] == [1, 2, 4, 2, 3]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_upcoming_runs(load_example, cli_on):
     scheduler = load_example(pages.example("schedules.md", "nightly-report"))["scheduler"]
     scheduler.remove("sync")  # Its place in the list depends on the time of day.
@@ -151,7 +151,7 @@ def report(ctx):
 """
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_stopping_worker(project):
     project.write("jobs.py", f"from leaselib import Scheduler\nscheduler = Scheduler({URL!r})\n{WAITING_JOB}")

@@ -12,7 +12,7 @@ import pytest
 
 from tests.docs import pages
 
-pytestmark = [pytest.mark.long, pytest.mark.system]
+pytestmark = [pytest.mark.release, pytest.mark.system]
 
 JOBS = """
 from django.core.mail import mail_admins

@@ -12,7 +12,7 @@ from tests.docs import pages
 from tests.support.postgres_servers import postgres_server
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 
 @pytest.fixture(scope="module")

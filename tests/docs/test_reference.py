@@ -21,8 +21,7 @@ NOT_IN_THE_API_REFERENCE = (objects.DJANGO_PACKAGE, "leaselib.testing.fixtures",
 ITEMS = [(f"api/{page.file}", item) for page in outline.PAGES for item in page.items]
 
 
-@pytest.mark.long
-@pytest.mark.every_commit
+@pytest.mark.slow
 def test_generated_pages_are_current():
     generated = reference.render_all()
     assert {pages.MANUAL / name for name in generated} >= set(pages.API_PAGES)

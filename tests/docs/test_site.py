@@ -12,7 +12,7 @@ import pytest
 from tests.docs import pages
 from tests.support.browser import PHONE, launch_browser, open_page
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 CLIPPED_TABLES = "tables => tables.filter(table => table.scrollWidth > table.clientWidth).map(table => table.innerText)"
 

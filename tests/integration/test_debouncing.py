@@ -7,6 +7,7 @@ import pytest
 from leaselib import At, MemoryStore
 from leaselib._operations import updates
 from tests.support import stored_runs
+from tests.support.store_registry import each_store
 
 MOMENT = timedelta(milliseconds=200)
 
@@ -48,7 +49,7 @@ def test_concurrent_puts_share_a_write_and_a_later_put_does_not(race):
     assert race.store.get_job("job").next_run_time == race.when + MOMENT
 
 
-@pytest.mark.extended_except(store_name=["memory"])
+@each_store("memory", others=pytest.mark.slow)
 @pytest.mark.parametrize(
     "difference",
     [{"kwargs": {"page": 2}}, {"handler": "other"}, {"retention": 60}, {"max_attempts": 1}, {"paused": True}],

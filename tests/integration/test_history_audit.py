@@ -23,7 +23,7 @@ from tests.support.history import History, JobProfile, audit, check
 from tests.support.sql_stores import claim_request
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 JOB = "job"
 PROFILE = JobProfile(overlap="skip", max_attempts=3, fewest_attempts=3, keep_ms=0, history_size=0, max_late_ms=300_000)

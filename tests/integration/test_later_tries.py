@@ -17,7 +17,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.extended)])
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.slow)])
 def database(request, tmp_path):
     """The store's URL, and a function that opens the application's connection to it."""
     if request.param == "sqlite":
@@ -55,7 +55,7 @@ def test_try_follows_a_rollback_but_not_a_commit(database):
         assert connection.execute("SELECT * FROM payments").fetchall() == [(1,)]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(("ending", "status"), [("commit", "success"), ("rollback", "failed")])
 def test_transaction_that_ends_after_its_handler_decides_whether_the_try_remains(tmp_path, ending, status):
     """A handler raises before its transaction has ended if the connection breaks during a slow commit."""

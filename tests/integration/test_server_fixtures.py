@@ -21,7 +21,7 @@ def test_port_of_another_program_is_not_reserved():
         assert not reserve_port(server.getsockname()[1])
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("frozen", [False, True])
 def test_killed_postgres_server_frees_its_shared_memory_and_recovers_as_after_a_crash(frozen):

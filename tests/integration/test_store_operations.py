@@ -144,7 +144,9 @@ def test_each_round_trip_has_the_timeout(name):
 
 
 @pytest.fixture(
-    scope="module", params=[RedisServer, pytest.param(RedisCluster, marks=pytest.mark.long)], ids=["redis", "cluster"]
+    scope="module",
+    params=[RedisServer, pytest.param(RedisCluster, marks=pytest.mark.release)],
+    ids=["redis", "cluster"],
 )
 def redis(request):
     with request.param() as deployment:
@@ -159,7 +161,7 @@ def redis_store(redis, request):
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", CALLS)
-@pytest.mark.extended
+@pytest.mark.slow
 def test_change_and_its_repetition_wait_for_replicas(redis, redis_store, name):
     """The server has no replica, so whatever waits for one fails."""
     with closing(RedisStore(redis.url(), redis_store.namespace, wait_replicas=1, wait_timeout=0.001)) as store:
@@ -219,7 +221,7 @@ def locked(postgres, request, monkeypatch):
         yield store, holder
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("name", CHANGES)
 def test_change_waits_for_a_lock_until_its_timeout(locked, name):

@@ -66,7 +66,7 @@ def test_missing_docker_skips_with_install_command():
         container_port("redis:8", 6379, program="redis-server").__enter__()
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.system
 @pytest.mark.parametrize(("no_skips", "exit_code"), [("", 0), ("1", 1)])
 def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit_code):
@@ -82,7 +82,7 @@ def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit
     assert result.returncode == exit_code
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.system
 def test_clone_without_the_history_is_reported_but_does_not_fail_the_run(tmp_path):
     (tmp_path / "test_sample.py").write_text(
@@ -94,10 +94,10 @@ def test_clone_without_the_history_is_reported_but_does_not_fail_the_run(tmp_pat
     assert NO_HISTORY in subprocess.check_output(command, cwd=tmp_path, env=os.environ | variables, text=True)
 
 
-LONG_TESTS = """
+RELEASE_TESTS = """
 import pytest
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.release
 
 @pytest.mark.parametrize("number", [1, 2])
 def test_all(number): pass
@@ -112,11 +112,11 @@ class TestGroup:
 """
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
-def test_node_id_enables_only_its_own_long_tests(tmp_path):
+def test_node_id_enables_only_its_own_release_tests(tmp_path):
     for name in ("test_a.py", "test_b.py"):
-        (tmp_path / name).write_text(LONG_TESTS)
+        (tmp_path / name).write_text(RELEASE_TESTS)
     arguments = [".", "./test_a.py::test_all", f"{tmp_path}/test_a.py::test_one[2]", "test_b.py::TestGroup"]
     command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--collect-only", "-q", *arguments]
     environment = os.environ | {"PYTHONPATH": str(programs.PROJECT_ROOT), "PYTEST_ADDOPTS": ""}

@@ -52,7 +52,7 @@ def add_users(scheduler, count):
     scheduler.put_jobs((f"remind:{user}", "remind", At(later)) for user in range(count))
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(("users", "sample_limit"), [(0, 1000), (60, 1000), (60, 100)])
 def test_job_that_waits_for_another_try_has_failed_only_when_it_gives_up(
     scheduler, show, monkeypatch, users, sample_limit

@@ -11,8 +11,9 @@ from leaselib.cli import run_command
 from tests.missing_work.minutely_site import CANCELLABLE, FAILURE, Site
 from tests.missing_work.store_world import store_world
 from tests.support.harness import Work
+from tests.support.store_registry import each_store
 
-pytestmark = [pytest.mark.default_stores, pytest.mark.long_except(store_name=["memory"])]
+pytestmark = each_store("memory", others=pytest.mark.release, variants=False)
 
 SLOW = Work(25_000)
 

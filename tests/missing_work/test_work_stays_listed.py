@@ -18,10 +18,11 @@ from leaselib._util.formatting import format_iso
 from tests.missing_work.minutely_site import CANCELLABLE, FAILURE, INTERVAL_MS, Site
 from tests.missing_work.store_world import store_world
 from tests.support.harness import Work
+from tests.support.store_registry import each_store
 from tests.support.stored_runs import state_of
 from tests.support.transfer import export, load
 
-pytestmark = [pytest.mark.extended, pytest.mark.default_stores, pytest.mark.long_except(store_name=["memory"])]
+pytestmark = [pytest.mark.slow, each_store("memory", others=pytest.mark.release, variants=False)]
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
 DAY_MS = 86_400_000
@@ -157,7 +158,9 @@ def test_repeated_repairs_of_a_job_that_outlasts_its_interval_do_not_grow_the_li
 
 
 @both_kinds
-@pytest.mark.parametrize(("history_size", "count"), [(0, 12), (3, 15), pytest.param(100, 125, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    ("history_size", "count"), [(0, 12), (3, 15), pytest.param(100, 125, marks=pytest.mark.release)]
+)
 def test_each_slot_of_a_long_outage_stays_failed_and_is_repaired_once(site, kind, history_size, count):
     site.script = [FAILURE] * count
     site.start(kind, history_size=history_size)

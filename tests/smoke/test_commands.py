@@ -64,7 +64,7 @@ def test_function_runs_in_another_process():
     assert in_a_run(lambda ctx: ctx.call(math.factorial, 5)) == 120
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 def test_descendants_end_with_the_instance(ending):
     with socket.create_server(("127.0.0.1", 0)) as server, running(INSTANCE, server.getsockname()[1]) as instance:

@@ -48,9 +48,11 @@ def store_url(tmp_path):
     return f"sqlite:///{tmp_path}/jobs.db"
 
 
-@pytest.mark.extended_except(encoding=["cp1252"])
 @pytest.mark.system
-@pytest.mark.parametrize(("encoding", "shown"), [("cp1252", r"café-\u6771\u4eac"), ("cp932", r"caf\xe9-東京")])
+@pytest.mark.parametrize(
+    ("encoding", "shown"),
+    [("cp1252", r"café-\u6771\u4eac"), pytest.param("cp932", r"caf\xe9-東京", marks=pytest.mark.slow)],
+)
 def test_redirected_output_survives_a_legacy_code_page(store_url, encoding, shown):
     def leaselib(*arguments):
         command = [sys.executable, "-m", "leaselib", *arguments]

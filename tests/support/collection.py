@@ -3,21 +3,8 @@
 import contextlib
 import gc
 import os
-import re
 
 import pytest
-
-OPTIONAL_MODULE = re.compile(r"^pytestmark = .*pytest\.mark\.(extended|long)\b", re.MULTILINE)
-
-
-def pytest_ignore_collect(collection_path, config):
-    """Do not even import a file whose tests all need --long. A node ID can select such a test too."""
-    has_node_id = any("::" in argument for argument in config.args)
-    if config.getoption("--long") or has_node_id or not collection_path.match("test_*.py"):
-        return None
-    if OPTIONAL_MODULE.search(collection_path.read_text("utf-8")):
-        return True
-    return None  # False would overrule --ignore.
 
 
 @pytest.hookimpl(wrapper=True)

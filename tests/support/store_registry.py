@@ -165,6 +165,8 @@ STORES: dict[str, StoreKind] = {
 
 DEFAULT_STORES = ("memory", "sqlite", "custom", "redis", "postgres")
 
+stores_option: str | None = None
+"""The value of `--stores`. It is set before pytest imports any test."""
 
 at_session_end = ExitStack()
 """Holds the servers that tests share. It is closed after the last test."""
@@ -191,6 +193,33 @@ def chosen_stores(option: str | None) -> list[str]:
         if name not in STORES:
             raise pytest.UsageError(f"--stores: unknown store {name!r}. Choose from {', '.join(STORES)}.")
     return names
+
+
+def store_cases(*quick: str, others: pytest.MarkDecorator | None = None, variants: bool = True) -> list:
+    """Return the values of the `store_name` parameter. `each_store` explains the arguments."""
+    cases = []
+    for name in chosen_stores(stores_option):
+        marks = [pytest.mark.system] if STORES[name].server else []
+        if stores_option is None:  # A store that `--stores` names runs all its cases.
+            if name not in DEFAULT_STORES:
+                if not variants:
+                    continue
+                marks.append(pytest.mark.release)
+            if others and name not in quick:
+                marks.append(others)
+        cases.append(pytest.param(name, marks=marks))
+    return cases
+
+
+def each_store(*quick: str, others: pytest.MarkDecorator | None = None, variants: bool = True) -> pytest.MarkDecorator:
+    """Choose the tiers of a costly test's stores. Other tests need only use the `store` fixture.
+
+    Args:
+        quick: The stores that stay in the test's own tier.
+        others: The marker for the remaining stores.
+        variants: Whether to test Valkey, Redis Cluster and other server versions before a release.
+    """
+    return pytest.mark.parametrize("store_name", store_cases(*quick, others=others, variants=variants))
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ PASSED = pytest.StashKey[bool]()
 
 
 def pytest_generate_tests(metafunc):
-    """Run cluster tests on the stores in `--stores`. By default, use SQLite and mark the other stores `long`."""
+    """Run cluster tests on the stores in `--stores`. By default, use SQLite and mark the other stores `release`."""
     if "cluster_store" not in metafunc.fixturenames:
         return
     option = metafunc.config.getoption("--stores")
@@ -26,8 +26,8 @@ def pytest_generate_tests(metafunc):
     parameters = []
     for name in CLUSTER_STORES:
         if name in selected:
-            is_long = option is None and name != "sqlite"
-            parameters.append(pytest.param(name, marks=[pytest.mark.long] if is_long else []))
+            is_variant = option is None and name != "sqlite"
+            parameters.append(pytest.param(name, marks=pytest.mark.release if is_variant else ()))
     metafunc.parametrize("cluster_store", parameters)
 
 

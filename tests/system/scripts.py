@@ -74,7 +74,7 @@ def other_pythons():
 
 PYTHONS = [
     pytest.param(sys.executable, id="current"),
-    *(pytest.param(path, id=version, marks=pytest.mark.long) for version, path in other_pythons().items()),
+    *(pytest.param(path, id=version, marks=pytest.mark.release) for version, path in other_pythons().items()),
 ]
 
 

@@ -19,7 +19,7 @@ from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 
 @contextmanager

@@ -23,7 +23,7 @@ from tests.support.cluster import (
     wall_ms,
 )
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timing]
+pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timing]
 
 # The program retries without pausing, because busy schedulers leave only short gaps between their writes.
 LOCK_HOLDER = """

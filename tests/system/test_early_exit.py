@@ -32,9 +32,14 @@ SCRIPTS = {
 }
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(gets_hint=[True])
-@pytest.mark.parametrize(("script", "gets_hint"), SCRIPTS.values(), ids=SCRIPTS)
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("script", "gets_hint"),
+    [
+        pytest.param(script, gets_hint, id=name, marks=() if gets_hint else pytest.mark.release)
+        for name, (script, gets_hint) in SCRIPTS.items()
+    ],
+)
 def test_hint_is_given_only_if_the_script_forgot_to_wait(tmp_path, script, gets_hint):
     (tmp_path / "starting.py").write_text(APPLICATION + "scheduler.start()")
     (tmp_path / "script.py").write_text(APPLICATION + script)

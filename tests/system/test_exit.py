@@ -10,7 +10,7 @@ import pytest
 from tests.support.cluster import CLUSTER_STORES, Cluster, due_in, has_exited, slots_between
 from tests.system.scripts import link_dependencies, other_pythons
 
-pytestmark = [pytest.mark.extended, pytest.mark.system, pytest.mark.timing]
+pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.timing]
 
 EXIT_S = 10.0
 EXIT_OPTIONS = {"lease": 6, "heartbeat": 0.5, "stop_timeout": 2 * EXIT_S}
@@ -19,8 +19,11 @@ SHORT_STOP_TIMEOUT_S = 0.5
 # The other interpreters have no database drivers, so they use SQLite.
 ENVIRONMENTS = [
     pytest.param((sys.executable, "sqlite"), id="sqlite"),
-    *(pytest.param((sys.executable, store), id=store, marks=pytest.mark.long) for store in ("redis", "postgres")),
-    *(pytest.param((path, "sqlite"), id=version, marks=pytest.mark.long) for version, path in other_pythons().items()),
+    *(pytest.param((sys.executable, store), id=store, marks=pytest.mark.release) for store in ("redis", "postgres")),
+    *(
+        pytest.param((path, "sqlite"), id=version, marks=pytest.mark.release)
+        for version, path in other_pythons().items()
+    ),
 ]
 
 
@@ -91,7 +94,7 @@ def test_unresponsive_handler_delays_the_exit_only_by_the_stop_timeout(cluster, 
         assert stopped["seconds"] >= SHORT_STOP_TIMEOUT_S - 0.01
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
     """Python 3.12.0 to 3.12.2 cannot start threads by then, so a run must need only the threads that exist."""
     lease_s = 3.0
@@ -107,8 +110,10 @@ def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
     assert not cluster.events("lost")
 
 
-@pytest.mark.long_except(method=["fork"])
-@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+@pytest.mark.parametrize(
+    "method",
+    ["fork", pytest.param("spawn", marks=pytest.mark.release), pytest.param("forkserver", marks=pytest.mark.release)],
+)
 def test_multiprocessing_child_hands_over_when_its_target_returns(cluster, method):
     frequent = job("sleep", every_ms=250, overlap="allow", catch_up=0, max_late=0.2)
     parent = cluster.spawn(frequent, then="run_multiprocessing_child", conf={"method": method}, max_workers=1)
@@ -121,8 +126,14 @@ def test_multiprocessing_child_hands_over_when_its_target_returns(cluster, metho
     assert len({start["runner"] for start in cluster.facts("start")}) == 2
 
 
-@pytest.mark.long_except(child_exit=["return"])
-@pytest.mark.parametrize(("child_exit", "status"), [("os._exit", 0), ("return", 0), ("sys.exit", 7)])
+@pytest.mark.parametrize(
+    ("child_exit", "status"),
+    [
+        pytest.param("os._exit", 0, marks=pytest.mark.release),
+        ("return", 0),
+        pytest.param("sys.exit", 7, marks=pytest.mark.release),
+    ],
+)
 def test_child_forked_by_a_handler_exits_and_leaves_the_run_to_its_parent(cluster, child_exit, status):
     parent = cluster.spawn(job("fork_in_handler"), conf={"child_exit": child_exit})
     assert cluster.wait("child-ended", 20, pid=parent.pid)["status"] == status

@@ -80,7 +80,7 @@ def test_thawed_runner_is_aborted_and_records_nothing(cluster):
     assert not cluster.events("success", pid=runner.pid)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_check_enforces_the_lease_deadline_without_other_threads(cluster):
     cluster.boot(1, {"name": "work", "do": "hold_gil_and_check", "seconds": LEASE_S, "every_ms": due_in(0.6)})
     end = cluster.wait("end")
@@ -89,7 +89,7 @@ def test_check_enforces_the_lease_deadline_without_other_threads(cluster):
     cluster.wait_event("lost", reason="unreachable")
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_long_handler_keeps_its_lease_unless_it_holds_the_gil(cluster):
     (blocked,) = cluster.boot(1)
     (healthy,) = cluster.boot(1, lease=LONG_LEASE_S)
@@ -114,7 +114,7 @@ def test_long_handler_keeps_its_lease_unless_it_holds_the_gil(cluster):
     assert len(cluster.events("lost")) == 1
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_repeated_freezes_shorter_than_the_lease_cause_no_takeover(cluster):
     lease_s = 5 * LEASE_S
     cluster.add(cluster.boot(2), name="work", do="hold", every_ms=due_in(0.3), lease=lease_s)
@@ -135,7 +135,7 @@ def test_repeated_freezes_shorter_than_the_lease_cause_no_takeover(cluster):
     assert len(cluster.facts("start")) == 1
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_slots_missed_during_a_freeze_are_reported_in_one_event(cluster):
     (instance,) = cluster.boot(1, {"name": "tick", "do": "quick", "every_ms": 300, "max_late": 0.2})
     cluster.wait("start", count=2)

@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from tests.support.tiers import release_except
+
 pytestmark = pytest.mark.system
 
 HINT = "never started the scheduler"
@@ -57,22 +59,20 @@ def run_python(folder, script, *arguments):
     return subprocess.run(command, cwd=folder, input=script, capture_output=True, text=True, timeout=60)
 
 
-@pytest.mark.long_except(case=["decorator"])
-@pytest.mark.parametrize("case", FORGETFUL)
+@pytest.mark.parametrize("case", release_except(FORGETFUL, "decorator"))
 def test_script_that_only_registers_jobs_gets_one_hint(tmp_path, case):
     errors = run_python(tmp_path, FORGETFUL[case], "script.py").stderr
     assert errors.count(HINT) == 1, errors
     assert "scheduler.run_forever()" in errors
 
 
-@pytest.mark.long_except(case=["manages jobs", "starts in another role"])
-@pytest.mark.parametrize("case", DELIBERATE)
+@pytest.mark.parametrize("case", release_except(DELIBERATE, "manages jobs", "starts in another role"))
 def test_script_with_another_purpose_is_quiet(tmp_path, case):
     done = run_python(tmp_path, DELIBERATE[case], "script.py")
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [["-c", JOB], ["-"], ["-i", "script.py"], ["-m", "unittest", "script"], ["-m", "doctest", "script.py"]],
@@ -84,7 +84,7 @@ def test_shells_and_test_runners_are_quiet(tmp_path, arguments):
     assert "Traceback" not in errors
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_crash_is_not_blamed_on_the_missing_start(tmp_path):
     errors = run_python(tmp_path, JOB + "1 / 0", "script.py").stderr
     assert errors.endswith("ZeroDivisionError: division by zero\n")

@@ -10,7 +10,7 @@ import pytest
 from leaselib import SQLiteStore
 from tests.support import postgres_servers
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 PROGRAM = """
 from gevent import monkey

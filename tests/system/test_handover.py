@@ -33,7 +33,7 @@ def test_sigterm_hands_over_within_two_heartbeats_and_uses_no_attempt(cluster):
     cluster.stop_all()
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timing
 def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     instances = cluster.boot(2, lease=LONG_LEASE_S)
@@ -42,7 +42,7 @@ def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     cluster.stop_all()
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_handler_that_returns_on_stop_succeeds(cluster):
     cluster.add(cluster.boot(2, lease=LONG_LEASE_S), name="work", do="return_on_abort", every_ms=due_in(0.2))
     start = cluster.wait("start")
@@ -51,7 +51,7 @@ def test_handler_that_returns_on_stop_succeeds(cluster):
     assert (run.status, run.attempt, run.token) == ("success", 1, start["token"])
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timing
 def test_only_crashes_count_against_max_attempts(cluster):
     instances = cluster.boot(4)
@@ -69,7 +69,7 @@ def test_only_crashes_count_against_max_attempts(cluster):
     assert (run.status, run.attempt, run.handovers) == ("interrupted", 4, 2)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_second_sigterm_does_not_interrupt_the_shutdown(cluster):
     (instance,) = cluster.boot(1, {"name": "slow", "do": "ignore_abort", "every_ms": due_in(0.2)}, lease=LONG_LEASE_S)
     start = cluster.wait("start")

@@ -4,7 +4,7 @@ import pytest
 
 from tests.system.scripts import PYTHONS, run_script
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 # Before Python 3.14, only quoted annotations may name something that is not defined.
 UNDEFINED_ANNOTATIONS = '''

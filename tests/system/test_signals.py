@@ -10,6 +10,7 @@ import psutil
 import pytest
 
 from tests.support.cluster import has_exited
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 from tests.system.scripts import Outcome, run_script, running_script, stored_runs
 
@@ -51,9 +52,8 @@ MAIN_THREAD_ACTIVITIES = {
 }
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(activity=["sleeps", "ends"])
-@pytest.mark.parametrize("activity", MAIN_THREAD_ACTIVITIES)
+@pytest.mark.slow
+@pytest.mark.parametrize("activity", release_except(MAIN_THREAD_ACTIVITIES, "sleeps", "ends"))
 def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):
     outcome = run_script(tmp_path, "start_work()", MAIN_THREAD_ACTIVITIES[activity])
     assert outcome.status == -signal.SIGTERM
@@ -61,7 +61,7 @@ def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):
     assert outcome.runs == ["handed-over"]
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_sigterm_under_uvicorn_hands_over_despite_a_non_daemon_thread(tmp_path):
     script = """
         import uvicorn
@@ -77,7 +77,7 @@ def test_sigterm_under_uvicorn_hands_over_despite_a_non_daemon_thread(tmp_path):
     assert run_script(tmp_path, script) == Outcome(status=-signal.SIGTERM, output="aborted\n", runs=["handed-over"])
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_sigterm_stops_all_schedulers_at_once(tmp_path):
     """Every scheduler in the process takes part, so the barrier breaks if any stop waits for another."""
     script = """
@@ -98,7 +98,7 @@ def test_sigterm_stops_all_schedulers_at_once(tmp_path):
     assert run_script(tmp_path, script) == Outcome(status=-signal.SIGTERM, output="passed;" * 4, runs=[])
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_pid_1_of_a_container_exits_on_sigterm(tmp_path):
     """The kernel ignores default signal actions for PID 1. Imitate that if PID namespaces are not permitted."""
     launcher = ["unshare", "--pid", "--fork", "--kill-child"]
@@ -110,7 +110,7 @@ def test_pid_1_of_a_container_exits_on_sigterm(tmp_path):
     assert outcome == Outcome(status=128 + signal.SIGTERM, output="aborted\n", runs=["handed-over"])
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_sigterm_handling_can_be_disabled(tmp_path):
     setup = "scheduler = Scheduler('sqlite:///jobs.db', handle_sigterm=False)"
     outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); idle()")
@@ -120,7 +120,7 @@ def test_sigterm_handling_can_be_disabled(tmp_path):
 INSTALL_HANDLER = "signal.signal(signal.SIGTERM, lambda *_: print('handled', flush=True))"
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setup", "output"),
     [
@@ -134,7 +134,7 @@ def test_applications_sigterm_handler_is_kept(tmp_path, setup, output):
     assert outcome == Outcome(status=3, output=output, runs=["running"])
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("process_name", [b"worker", "büro".encode(), b"\xff"])
 @pytest.mark.skipif(sys.platform != "linux", reason="leaselib finds such handlers in /proc, which needs Linux.")
 def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
@@ -149,7 +149,7 @@ def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
     assert (tmp_path / "trace").read_text()
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_handler_that_chains_to_leaselibs_decides_the_exit_status(tmp_path):
     script = """
         def chain_and_exit(number, frame):
@@ -178,7 +178,7 @@ FORKING_PARENTS = {
 }
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("parent", FORKING_PARENTS)
 def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
     script = """
@@ -190,10 +190,13 @@ def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
     assert "True" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(parent=["main thread"], age_s=[0])
-@pytest.mark.parametrize("parent", FORKING_PARENTS)
-@pytest.mark.parametrize("age_s", [0, 1.5], ids=["before its scheduler starts", "after its scheduler starts"])
+@pytest.mark.slow
+@pytest.mark.parametrize("parent", release_except(FORKING_PARENTS, "main thread"))
+@pytest.mark.parametrize(
+    "age_s",
+    [0, pytest.param(1.5, marks=pytest.mark.release)],
+    ids=["before its scheduler starts", "after its scheduler starts"],
+)
 def test_forked_child_can_be_terminated(tmp_path, parent, age_s):
     script = f"""
         def fork():
@@ -207,7 +210,7 @@ def test_forked_child_can_be_terminated(tmp_path, parent, age_s):
     assert "-15" in run_script(tmp_path, script, FORKING_PARENTS[parent]).output
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_commands_run_by_a_forked_child_do_not_inherit_blocked_signals(tmp_path):
     script = """
         scheduler.start()
@@ -263,9 +266,8 @@ def all_threads_exited(pid):
         return True
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(method=["os.fork"])
-@pytest.mark.parametrize("method", FORK_METHODS)
+@pytest.mark.slow
+@pytest.mark.parametrize("method", release_except(FORK_METHODS, "os.fork"))
 def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, method):
     with running_script(tmp_path, SERVING_CHILD, FORK_METHODS[method]) as parent:
         pid = int(next(line for line in parent.stdout if line.strip().isdigit()))
@@ -283,7 +285,7 @@ def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, meth
             assert attempt.outcome == "handed-over"
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_disabled_scheduler_logs_the_reason_and_starts_nothing(tmp_path, monkeypatch):
     monkeypatch.setenv("LEASELIB_DISABLED", "1")
     script = """
@@ -336,7 +338,7 @@ start_work()
     ],
     ids=["start", "run_forever"],
 )
-@pytest.mark.extended
+@pytest.mark.slow
 def test_sigbreak_hands_over(tmp_path, activity, status):
     outcome = run_script(tmp_path, WINDOWS_SIGNALS, activity)
     assert (outcome.status, outcome.runs) == (status, ["handed-over"])
@@ -355,9 +357,8 @@ SIGNAL_DURING_IMPORT = """
 """
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(name=["SIGTERM"])
-@pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["SIGTERM", pytest.param("SIGINT", marks=pytest.mark.release)])
 @pytest.mark.parametrize(
     ("module", "call"),
     [

@@ -22,7 +22,7 @@ from tests.support.waiting import until
 from tests.support.web import Project, responds
 from tests.system.server_commands import APACHE_CONFIG, APACHE_MODULES
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 JOBS = """
 from leaselib import Scheduler

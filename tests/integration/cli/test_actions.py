@@ -128,7 +128,7 @@ def postgres_owner_and_reader():
         yield server.url(), server.url("reader")
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("server_urls", [redis_owner_and_reader, postgres_owner_and_reader])
 def test_read_only_user_can_monitor_and_gets_one_line_errors_for_actions(cli, server_urls):

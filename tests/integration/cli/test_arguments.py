@@ -132,23 +132,30 @@ def test_usage_error_exits_2_with_hint(cli, command_line, hint, tmp_path, monkey
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.extended_except(location=["user:c4n4ry@HOST/x", "HOST/x?password=c4n4ry"])
-@pytest.mark.long_except(scheme=["redis", "postgresql"])
 @pytest.mark.parametrize(
-    "scheme", ["redis", "rediss", "valkey", "redis+sentinel", "redis+cluster", "postgresql", "odd"]
+    "scheme",
+    [
+        "redis",
+        pytest.param("rediss", marks=pytest.mark.release),
+        pytest.param("valkey", marks=pytest.mark.release),
+        pytest.param("redis+sentinel", marks=pytest.mark.release),
+        pytest.param("redis+cluster", marks=pytest.mark.release),
+        "postgresql",
+        pytest.param("odd", marks=pytest.mark.release),
+    ],
 )
 @pytest.mark.parametrize(
     "location",
     [
         "user:c4n4ry@HOST/x",
-        ":c4n4ry@HOST/x",
+        pytest.param(":c4n4ry@HOST/x", marks=pytest.mark.slow),
         "HOST/x?password=c4n4ry",
-        "HOST/x?sslpassword=c4n4ry&nonsense=1",
-        "user:c4n4ry?a@HOST/x",
-        "user:a?c4n4ry@HOST/x",
-        "user:c4n4ry#a@HOST/x",
-        "user:a/c4n4ry@HOST/x",
-        "user:c4n4ry@localhost:port/x",
+        pytest.param("HOST/x?sslpassword=c4n4ry&nonsense=1", marks=pytest.mark.slow),
+        pytest.param("user:c4n4ry?a@HOST/x", marks=pytest.mark.slow),
+        pytest.param("user:a?c4n4ry@HOST/x", marks=pytest.mark.slow),
+        pytest.param("user:c4n4ry#a@HOST/x", marks=pytest.mark.slow),
+        pytest.param("user:a/c4n4ry@HOST/x", marks=pytest.mark.slow),
+        pytest.param("user:c4n4ry@localhost:port/x", marks=pytest.mark.slow),
     ],
 )
 def test_errors_never_contain_password(cli, db, scheme, location):

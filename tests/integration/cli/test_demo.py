@@ -14,7 +14,7 @@ from tests.integration.cli.terminal import TerminalProcess, terminal_environment
 from tests.support.processes import has_exited
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(60)]
 TOLERANCE_S = 2.0
 """Tests run in parallel, so they allow more delay than the demo normally does."""
 PROGRAM = f"from leaselib import cli; cli._demo.checks.TOLERANCE_S = {TOLERANCE_S}; raise SystemExit(cli.main())"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.cli.terminal import LEASELIB, TIMEOUT_S, TerminalProcess, terminal_environment
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 CYAN = "\x1b[36m"
 WITHOUT_EXTRAS = (
     sys.executable,
@@ -58,14 +58,13 @@ def test_watch_redraws_and_restores_cursor(db):
     assert terminal.cursor_was_restored
 
 
-@pytest.mark.long_except(colored=[True])
 @pytest.mark.parametrize(
     ("command", "environment", "colored"),
     [
         ((*LEASELIB, "watch", "--plain"), {}, True),
         ((*WITHOUT_EXTRAS, "watch"), {}, True),
-        ((*LEASELIB, "watch"), {"NO_COLOR": "1"}, False),
-        ((*LEASELIB, "watch"), {"TERM": "dumb"}, False),
+        pytest.param((*LEASELIB, "watch"), {"NO_COLOR": "1"}, False, marks=pytest.mark.release),
+        pytest.param((*LEASELIB, "watch"), {"TERM": "dumb"}, False, marks=pytest.mark.release),
     ],
 )
 def test_watch_falls_back_to_lines(db, command, environment, colored):
@@ -74,7 +73,7 @@ def test_watch_falls_back_to_lines(db, command, environment, colored):
     assert ("\x1b[" in terminal.raw) == colored
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_watch_pages_through_all_jobs(db):
     names = [f"job-{number:02}" for number in range(40)]
     for name in names:

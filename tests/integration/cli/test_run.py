@@ -18,7 +18,7 @@ from tests.support.cluster import CLUSTER_STORES
 from tests.support.fast_polling import override_timing
 from tests.support.waiting import until
 
-SERVER_MARKS = [pytest.mark.system, pytest.mark.long]
+SERVER_MARKS = [pytest.mark.system, pytest.mark.release]
 
 
 @pytest.fixture(

@@ -63,7 +63,7 @@ def test_unknown_filter_is_explained(troubled):
     assert "Use one of all, failed, overdue, running, paused" in response.text
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("url", ["/", "/?filter=overdue", "/instances", "/job?name=job+0001"])
 def test_requests_do_not_depend_on_the_number_of_jobs(store, url, monkeypatch):
     monkeypatch.setattr(survey, "SAMPLE_LIMIT", 39)  # Up to this size, the first page reads each job once.

@@ -129,7 +129,7 @@ print("mails:", *(message.subject.split()[-1] for message in mail.outbox), "end"
 """
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_django_mails_about_a_failed_action_and_its_own_pages_but_not_about_the_refreshes(tmp_path):
     project = Project(tmp_path)

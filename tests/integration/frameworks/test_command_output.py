@@ -81,7 +81,7 @@ def project(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("command", HOSTS)
 def test_project_without_jobs_gets_one_warning(project, command):
     with project.running(*command.format(port=free_port()).split()):
@@ -91,7 +91,7 @@ def test_project_without_jobs_gets_one_warning(project, command):
 
 
 @pytest.mark.system
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("command", HOSTS)
 def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, command):
     project.write("shop/apps.py", LATE_DJANGO_JOB)
@@ -102,8 +102,8 @@ def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, co
 
 
 @pytest.mark.system
-@pytest.mark.extended
-@pytest.mark.long  # It needs gunicorn.
+@pytest.mark.slow
+@pytest.mark.release  # It needs gunicorn.
 def test_check_for_jobs_starts_no_polling_thread_in_a_servers_master(project):
     project.append("app.py", THREAD_REPORT)
     with project.running("gunicorn", "--preload", "--bind", f"127.0.0.1:{free_port()}", "app:app"):
@@ -112,7 +112,7 @@ def test_check_for_jobs_starts_no_polling_thread_in_a_servers_master(project):
 
 
 @pytest.mark.system
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["django", "flask"])
 def test_help_lists_every_subcommand(project, program):
     assert set(COMMANDS) <= set(re.findall(r"\w+", project.run(program, "leaselib", "--help")))
@@ -246,7 +246,7 @@ def test_worker_prints_what_the_console_of_a_named_logger_filters_out(monkeypatc
     assert capsys.readouterr().err.count("not paid") == 1
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_child_of_ctx_call_does_not_report_that_it_runs_no_jobs(project):
     project.write("program.py", CALL_THAT_STARTS_A_SCHEDULER)
     assert project.run("program.py") == "success\n"

@@ -78,7 +78,7 @@ def use_postgres(project, server, **options):
     project.run("manage.py", "migrate")
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_runserver_runs_jobs_only_in_the_serving_process(project):
     with project.running("manage.py", "runserver", str(free_port())) as reloader:
         project.wait_for_success("count_sessions")
@@ -86,7 +86,7 @@ def test_runserver_runs_jobs_only_in_the_serving_process(project):
         assert pid != reloader.pid
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     "command",
     [
@@ -110,9 +110,8 @@ make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
 """
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(start=[True])
-@pytest.mark.parametrize("start", [True, False])
+@pytest.mark.slow
+@pytest.mark.parametrize("start", [True, pytest.param(False, marks=pytest.mark.release)])
 def test_unknown_server_starts_jobs_on_its_first_request_unless_disabled(project, start):
     port = free_port()
     project.append(SETTINGS_FILE, f"LEASELIB['START'] = {start}")
@@ -145,7 +144,7 @@ def job():
 """
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_handler_waits_for_applications_listed_after_leaselib(project):
     project.write("shop/apps.py", SLOW_APP_CONFIG)
     project.write("shop/jobs.py", JOB_NEEDING_READY_APP)
@@ -179,7 +178,7 @@ threading.Thread(target=report, daemon=True).start()
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_runserver_calls_no_handler_after_a_later_application_has_failed(project):
     project.write("shop/apps.py", BROKEN_APP_CONFIG)
     project.write("shop/jobs.py", WAITS_FOR_APPS)
@@ -261,7 +260,7 @@ User.objects.create_user("bob", password="bob", is_staff=True)
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
     project.write(
         "website/urls.py",
@@ -292,7 +291,7 @@ def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
         assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_dashboard_authorizes_by_user_action_and_job(project):
     project.write("website/urls.py", DASHBOARD_URLS)
     project.write("shop/tests.py", DASHBOARD_TEST)
@@ -313,7 +312,7 @@ class RequestTest(LiveServerTestCase):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_only_the_worker_command_starts_jobs(project):
     project.write("shop/tests.py", LIVE_SERVER_TEST)
     project.run("manage.py", "shell", "-c", "from django.test import Client; Client().get('/')")
@@ -357,7 +356,7 @@ class Command(BaseCommand):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(("command", "state"), [("import_orders", "deferred"), ("runbot", "started")])
 def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, command, state):
     project.write("shop/apps.py", APP_WITH_PLAIN_SCHEDULER)
@@ -366,7 +365,7 @@ def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, co
     assert project.run("manage.py", command).splitlines()[:2] == [state, "won"]
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("custom_around", [False, True])
 def test_lost_database_connection_fails_at_most_one_run(project, postgres, custom_around):
     use_postgres(project, postgres, CONN_MAX_AGE=None, OPTIONS={"application_name": "website"})
@@ -401,8 +400,8 @@ def delete_sessions(ctx):
 """
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("database", ["sqlite", pytest.param("postgres", marks=pytest.mark.long)])
+@pytest.mark.slow
+@pytest.mark.parametrize("database", ["sqlite", pytest.param("postgres", marks=pytest.mark.release)])
 def test_run_can_finish_in_a_django_transaction(project, database, request):
     if database == "postgres":
         use_postgres(project, request.getfixturevalue("postgres"))
@@ -433,7 +432,7 @@ def report(ctx):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_job_enqueues_a_django_task_exactly_once(project):
     project.append(SETTINGS_FILE, TASK_SETTINGS)
     project.write("shop/jobs.py", ENQUEUING_JOB)
@@ -457,7 +456,7 @@ except CommandError as error:
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_command_follows_djangos_conventions(project):
     project.write("website/other.py", "from website.settings import *\nLEASELIB = {'URL': 'sqlite:///other.db'}")
     project.url = f"sqlite:///{project.folder}/other.db"
@@ -493,16 +492,19 @@ unittest.main("shop.tests")
 """
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(settings=[""])
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "settings"),
     [
-        (("manage.py", "test"), "URL=None, DATABASE='default'"),
+        pytest.param(("manage.py", "test"), "URL=None, DATABASE='default'", marks=pytest.mark.release),
         (("runner.py",), ""),
-        (("pytest", "--ds=website.settings", "shop/tests.py"), "URL=None, DATABASE='default'"),
-        (("manage.py", "test"), "URL=None"),
-        (("manage.py", "test"), "TEST_URL='sqlite:///test.db'"),
+        pytest.param(
+            ("pytest", "--ds=website.settings", "shop/tests.py"),
+            "URL=None, DATABASE='default'",
+            marks=pytest.mark.release,
+        ),
+        pytest.param(("manage.py", "test"), "URL=None", marks=pytest.mark.release),
+        pytest.param(("manage.py", "test"), "TEST_URL='sqlite:///test.db'", marks=pytest.mark.release),
     ],
 )
 def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings):
@@ -515,9 +517,15 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
     assert (project.folder / "test.db").exists() is ("TEST_URL" in settings)
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(database=["sqlite"])
-@pytest.mark.parametrize("database", ["sqlite", "postgres", "postgres with TEST_URL"])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "database",
+    [
+        "sqlite",
+        pytest.param("postgres", marks=pytest.mark.release),
+        pytest.param("postgres with TEST_URL", marks=pytest.mark.release),
+    ],
+)
 def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, database):
     project.append(SETTINGS_FILE, "LEASELIB.update(URL=None, DATABASE='default')")
     if database != "sqlite":
@@ -557,7 +565,7 @@ class CallTest(TransactionTestCase):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("command", [("manage.py", "test"), ("runner.py",)])
 def test_call_in_djangos_tests_uses_the_test_database_and_store(project, command):
     project.write("shop/tests.py", CALLING_TEST)
@@ -581,7 +589,7 @@ client.post("/jobs/act", f"act=pause&job=sync&token={token}", content_type="appl
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_dashboard_works_with_atomic_requests_on_the_stores_own_file(project):
     project.append(SETTINGS_FILE, "DATABASES['default']['ATOMIC_REQUESTS'] = True")
     project.write("website/urls.py", DASHBOARD_URLS)
@@ -599,11 +607,14 @@ print("zones:", *(job.schedule.tz for job in scheduler.jobs.values()))
 """
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(warns=[True])
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "zones", "warns"),
-    [("None", "UTC UTC", True), ("TIME_ZONE", "America/New_York UTC", False), ("'UTC'", "UTC UTC", False)],
+    [
+        ("None", "UTC UTC", True),
+        pytest.param("TIME_ZONE", "America/New_York UTC", False, marks=pytest.mark.release),
+        pytest.param("'UTC'", "UTC UTC", False, marks=pytest.mark.release),
+    ],
 )
 def test_cron_jobs_move_only_with_the_time_zone_setting(project, setting, zones, warns):
     project.append(SETTINGS_FILE, f"TIME_ZONE = 'America/New_York'\nLEASELIB['TIME_ZONE'] = {setting}")
@@ -626,7 +637,7 @@ def record(event):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_listener_recovers_from_a_lost_database_connection(project, postgres):
     use_postgres(project, postgres, CONN_MAX_AGE=None)
     project.append("shop/jobs.py", LISTENER)
@@ -663,7 +674,7 @@ print("checked")
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_database_alias_is_converted_to_a_store_url(project):
     assert "checked" in project.run("manage.py", "shell", "-c", SETTINGS_SCRIPT)
 
@@ -685,7 +696,7 @@ print("checked")
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
     output = project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
     assert "checked" in output
@@ -706,12 +717,12 @@ print("checked")
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
     assert "checked" in project.run("manage.py", "shell", "-c", WITHOUT_PSYCOPG_SCRIPT)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
@@ -744,7 +755,7 @@ exec(source.replace({name!r}, "renamed"), vars(utils))
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["_TestState", "saved_data"])
 def test_tests_never_use_the_real_store_if_django_renames_its_private_state(project, name):
     project.append("sitecustomize.py", RENAME_IN_DJANGO.format(name=name))
@@ -776,14 +787,14 @@ class RedisTest(TestCase):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_test_store_refuses_a_connection_as_redis_does(project):
     project.append(SETTINGS_FILE, "LEASELIB['URL'] = f'unix://{BASE_DIR}/unused.sock'")
     project.write("shop/tests.py", REDIS_TEST)
     assert "Ran 1 test" in project.run("manage.py", "test")
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_package_name_in_installed_apps_says_what_to_write_instead(tmp_path):
     project = Project(tmp_path)
     project.write("settings.py", "SECRET_KEY = 'test'\nINSTALLED_APPS = ['leaselib']")

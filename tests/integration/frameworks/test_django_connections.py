@@ -9,7 +9,7 @@ from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 PROGRAM = """
 import gc, logging, queue, sys
@@ -78,8 +78,14 @@ THREE_JOBS = "for name in 'abc': scheduler.every(60, name=name)(lambda: None)"
 HANDLER = "scheduler.handler('remind')(lambda: None)"
 
 
-@pytest.mark.long_except(pool=[True])
-@pytest.mark.parametrize(("pool", "jobs"), [(True, HANDLER), ({"min_size": 3}, THREE_JOBS), ({"max_size": 6}, HANDLER)])
+@pytest.mark.parametrize(
+    ("pool", "jobs"),
+    [
+        (True, HANDLER),
+        pytest.param({"min_size": 3}, THREE_JOBS, marks=pytest.mark.release),
+        pytest.param({"max_size": 6}, HANDLER, marks=pytest.mark.release),
+    ],
+)
 def test_pool_that_jobs_can_exhaust_is_reported_with_a_size_that_suffices(tmp_path, pool, jobs):
     output = check_pool(tmp_path, pool, jobs)
     assert "leaselib.W005" in output
@@ -87,7 +93,7 @@ def test_pool_that_jobs_can_exhaust_is_reported_with_a_size_that_suffices(tmp_pa
     assert "no issues" in check_pool(tmp_path, suggested, jobs)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("pool", "jobs", "options"),
     [
@@ -125,7 +131,7 @@ app.run()
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(("size", "is_reported"), [(3, True), (4, False)])
 def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     (tmp_path / "django_server.py").write_text(FIRST_REQUEST)
@@ -135,7 +141,7 @@ def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     assert ["has 3 connections, and 3 jobs" in log for log in (django_log, flask_log)] == [is_reported] * 2
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("change", "is_reported"),
     [

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 PROGRAM = """
 import json, threading

@@ -7,7 +7,7 @@ import pytest
 from tests.support.redis_servers import RedisServer
 from tests.support.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 BACKEND = """
 from django.db.backends.sqlite3 import base
@@ -349,9 +349,24 @@ def run_with_backend(folder, program, backend, *arguments):
     return project.run("program.py", *arguments)
 
 
-@pytest.mark.parametrize("when", ["once", "unless flagged", "always", "at creation"])
-@pytest.mark.parametrize("wrapper", ["add_execute_wrapper", "add_new_closure", "add_two_of_a_kind", "replace_cursor"])
-@pytest.mark.long_except(wrapper=["add_execute_wrapper", "replace_cursor"], when=["once", "always"])
+@pytest.mark.parametrize(
+    "when",
+    [
+        "once",
+        pytest.param("unless flagged", marks=pytest.mark.release),
+        "always",
+        pytest.param("at creation", marks=pytest.mark.release),
+    ],
+)
+@pytest.mark.parametrize(
+    "wrapper",
+    [
+        "add_execute_wrapper",
+        pytest.param("add_new_closure", marks=pytest.mark.release),
+        pytest.param("add_two_of_a_kind", marks=pytest.mark.release),
+        "replace_cursor",
+    ],
+)
 def test_third_party_backend_keeps_each_wrapper_once_and_forgets_its_tenant(tmp_path, wrapper, when):
     assert json.loads(run_with_backend(tmp_path, WRAPPED_CONNECTION, BACKEND, wrapper, when)) == [["public", 1]] * 3
 
@@ -415,7 +430,7 @@ def test_handlers_listeners_and_alerts_inherit_nothing_from_earlier_calls(tmp_pa
     assert states == [["public", 0, "/shop/", "/shop/media/", True]] * 12
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_coroutines_that_outlive_their_jobs_share_one_thread_and_so_one_connection(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", LATE_COROUTINES)
@@ -429,7 +444,7 @@ def test_async_code_works_as_in_a_management_command(tmp_path, case):
     assert "True" in project.run("program.py").splitlines()
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_end_of_a_job_leaves_a_cache_pool_to_the_other_threads(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", SHARED_POOL)

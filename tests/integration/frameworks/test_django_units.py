@@ -8,7 +8,7 @@ from tests.support.web import Project
 
 
 @pytest.mark.system
-@pytest.mark.extended
+@pytest.mark.slow
 def test_settings_checks_commands_and_test_store(tmp_path):
     project = Project(tmp_path)
     project.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"

@@ -18,20 +18,23 @@ from leaselib.testing import Simulation
 from tests.docs import pages
 from tests.support.example_projects import DjangoExample, FlaskExample
 from tests.support.ports import free_port
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 from tests.support.web import responds
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 DAY_S = 86400
 
 
-@pytest.fixture(params=[FlaskExample, DjangoExample], ids=lambda example: example.name)
+@pytest.fixture(
+    params=[FlaskExample, pytest.param(DjangoExample, marks=pytest.mark.release)], ids=lambda example: example.name
+)
 def example(request, tmp_path):
     return request.param(tmp_path / "project")
 
 
-@pytest.fixture(params=["sqlite", "redis", "postgres"])
+@pytest.fixture(params=release_except(["sqlite", "redis", "postgres"], "sqlite"))
 def example_store(request, example):
     example.environment.update(SECRET_KEY="secret", DASHBOARD_PASSWORD="sesame")
     with example.using_store(request.param) as store:
@@ -76,7 +79,6 @@ def interrupt_a_run(example, store, job, interrupt):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.every_commit_if(example=FlaskExample, example_store="sqlite")
 def test_jobs_survive_chores(example, example_store):
     store = example_store
     example.build()

@@ -84,7 +84,7 @@ def test_only_counts_of_events_are_stacked():
 
 
 @pytest.mark.system
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("step_s", [30, 60, 120, 300])
 def test_bars_add_up_to_the_number_of_events(tmp_path, step_s):
     histories = {
@@ -112,7 +112,7 @@ def test_tiles_show_current_values_and_are_not_green_without_data():
 
 
 @pytest.mark.system
-@pytest.mark.extended
+@pytest.mark.slow
 def test_tiles_have_a_value_only_while_an_instance_reports(tmp_path):
     metrics = ("leaselib_instances", "leaselib_store_up", "leaselib_scheduler_stalled")
     expectations = []
@@ -131,7 +131,7 @@ def test_active_runs_include_both_kinds_of_job(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.long
+@pytest.mark.release
 def test_every_counter_panel_counts_each_event_once(tmp_path):
     expectations = []
     for metric, query in queries_of("_total"):
@@ -144,7 +144,7 @@ def test_every_counter_panel_counts_each_event_once(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.long
+@pytest.mark.release
 def test_percentiles_include_the_first_run(tmp_path):
     expectations = []
     for metric, query in queries_of("_bucket"):
@@ -156,7 +156,7 @@ def test_percentiles_include_the_first_run(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.long
+@pytest.mark.release
 def test_server_shows_what_happened_before_its_first_scrape(tmp_path):
     address = f"127.0.0.1:{free_port()}"
 

@@ -9,9 +9,10 @@ import pytest
 from leaselib.stores._pool import MAX_IDLE_CONNECTIONS
 from tests.support.production import JOBS, SETUPS, WORKERS, deploy
 from tests.support.releases import extract_release
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
 
 # Threads end between two rounds of jobs, and a worker is replaced every few seconds.
 PACE = {"interval_s": 1, "idle_s": 0.1, "max_requests": 40}
@@ -79,9 +80,10 @@ def check_resources_return_to_their_level(site, setup):
     assert site.workers() == workers
 
 
-@pytest.mark.parametrize("preload", [True, False], ids=["preload", "no_preload"])
-@pytest.mark.parametrize("name", SETUPS)
-@pytest.mark.every_commit_if(name="django", preload=True)
+@pytest.mark.parametrize(
+    "preload", [True, pytest.param(False, marks=pytest.mark.release)], ids=["preload", "no_preload"]
+)
+@pytest.mark.parametrize("name", release_except(SETUPS, "django"))
 def test_jobs_do_no_harm(tmp_path, name, preload):
     with deploy(tmp_path / "project", SETUPS[name], preload=preload, **PACE) as site:
         check_answers_while_workers_change(site)

@@ -69,7 +69,7 @@ print(json.dumps(events, default=str))
 """
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("configuration", ["defaults", "log-events"])
 def test_each_failure_is_reported_once_with_only_its_own_data(configuration):
     done = subprocess.run([sys.executable, "-c", PROGRAM, configuration], capture_output=True, text=True, timeout=100)

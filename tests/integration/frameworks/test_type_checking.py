@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.programs import PROJECT_ROOT
 
-pytestmark = [pytest.mark.long, pytest.mark.system]
+pytestmark = [pytest.mark.release, pytest.mark.system]
 
 PROGRAM = """
 from leaselib import Event, Every, RunContext, Scheduler

@@ -14,7 +14,7 @@ from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of, start_run
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 CREATE = UpdateJobMetadata.of("job", {"version": "v1"}, {"version": None})
 CREATED = {"version": "v1"}

@@ -36,7 +36,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 
 @pytest.fixture
@@ -296,7 +296,7 @@ def test_truncated_tables_start_a_new_epoch_with_higher_fences(store, admin):
     assert after.run.fence > before.run.fence
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("version", list(majors()))
 def test_run_lifecycle_on_each_server_version(version, make_store):
     with postgres_server(binaries=majors()[version]) as server:

@@ -11,7 +11,7 @@ from leaselib.cli import main
 from leaselib.stores.postgres import grants_sql
 from tests.support.postgres_servers import majors, postgres_server
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 
 @pytest.fixture(scope="module", params=list(majors()))

@@ -25,7 +25,7 @@ from tests.support.postgres_servers import postgres_server
 from tests.support.waiting import until
 from tests.support.wrapped_connections import wrap_connections
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 LATER = At("2099-01-01T00:00Z")
 EXPOSED_TABLES = """

@@ -31,7 +31,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 WAITING_FOR_LOCK = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
 STORED = {"version": "v1", "handler": "send", "since": 0, "overdue_after": 1000}

@@ -20,7 +20,7 @@ from tests.support.sql_stores import (
     wait_for_increase,
 )
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 LEGACY_CLAIM_OPTIONS = ["old", 30_000, 3, "allow", 99_999, 0, 9, "scheduled", None]
 
@@ -52,8 +52,9 @@ def complete_legacy_run(connection, version, slot_ms):
     return outcome
 
 
-@pytest.mark.long_except(client=[8])
-@pytest.mark.parametrize("client", [2, 7, 8])
+@pytest.mark.parametrize(
+    "client", [pytest.param(2, marks=pytest.mark.release), pytest.param(7, marks=pytest.mark.release), 8]
+)
 def test_running_old_client_completes_each_run_once_across_the_upgrade(server, admin, make_store, client):
     store = make_store(server.url())
     run_released_script(admin, client)

@@ -24,7 +24,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 WAITING_FOR_STANDBY = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 

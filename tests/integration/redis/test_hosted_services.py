@@ -26,7 +26,7 @@ from tests.support.redis_tls import Certificates, TlsProxy
 from tests.support.waiting import until
 from tests.support.wrapped_connections import wrap_connections
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 SCHEMES = ["redis", "redis+cluster"]
 LATER = At("2099-01-01T00:00Z")
@@ -127,7 +127,7 @@ def test_check_fails_if_scripts_give_wrong_results(service, check, command):
     assert service.contents() == {}
 
 
-@pytest.mark.parametrize("kind", ["service", pytest.param("cluster", marks=pytest.mark.long)])
+@pytest.mark.parametrize("kind", ["service", pytest.param("cluster", marks=pytest.mark.release)])
 def test_check_leaves_the_data_as_it_was(request, connect, check, kind):
     deployment = request.getfixturevalue(kind)
     nodes = getattr(deployment, "nodes", [deployment])

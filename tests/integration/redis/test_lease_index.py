@@ -79,7 +79,7 @@ def test_malformed_job_or_entry_does_not_hide_other_runs(server, store):
     assert [record.job for record in scan(store, "good").expired] == ["good"]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_one_scan_returns_a_large_backlog(store):
     slot = due(store)
     runs = [win(store, slot, f"job-{number}", lease=0.001) for number in range(1100)]

@@ -12,7 +12,7 @@ from leaselib.stores.redis import _reclaim
 from tests.support.redis_data import find, job_on, put_due_job, succeeds, update
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.extended]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 @pytest.fixture(autouse=True)
@@ -58,7 +58,7 @@ def test_failed_jobs_are_named_and_deleted_only_until_there_is_room(server, stor
     assert named_jobs(caplog) + kept == failed
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_failed_jobs_on_a_node_with_room_are_kept(cluster, connect, caplog):
     store = connect(cluster.url())
     for full in cluster.nodes:  # One of them also holds the indexes.

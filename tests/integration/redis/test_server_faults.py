@@ -166,7 +166,7 @@ def test_server_blocked_by_a_script_is_a_transient_error(server, store, run):
     assert renew(store, run)
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_server_loading_its_data_is_a_transient_error(server, store, run):
     admin = server.client()
     admin.config_set("rdbcompression", "no")
@@ -199,7 +199,7 @@ def test_client_limit_is_a_transient_error(server, store):
     assert store.ping()
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["primary", "cluster"])
 def test_refused_write_makes_a_full_server_delete_its_expired_jobs(request, connect, kind):
     deployment = request.getfixturevalue(kind)

@@ -153,7 +153,7 @@ def test_takeover_does_not_overwrite_invalid_numbers(server, store):
         assert server.contents() == before
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_claim_handles_more_dead_runs_than_lua_can_unpack(primary, connect):
     store = connect(primary.url())
     run = win(store, due(store))

@@ -87,7 +87,7 @@ def test_sqlalchemy_commits_a_transaction_without_other_statements(store, path, 
     assert metadata_of(store) == CREATED
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_django_connection_is_opened_on_first_use(store, path):
     update_jobs_with_django(f"sqlite:///{path}", {"ENGINE": "django.db.backends.sqlite3", "NAME": str(path)})
     assert list(find_jobs(store, "all")) == ["autocommit", "committed"]

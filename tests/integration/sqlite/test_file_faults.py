@@ -61,7 +61,7 @@ def replace_database(path):
 
 
 @pytest.mark.parametrize("change", [delete_all, delete_main_file, move_database_away, replace_database])
-@pytest.mark.long
+@pytest.mark.release
 def test_all_processes_switch_to_the_new_file_after_a_replacement(store, path, change):
     with child(_peer, str(path)) as (pipe, _):
         for n in range(200):  # Fill the -wal file with many pages.
@@ -90,7 +90,7 @@ def test_all_processes_switch_to_the_new_file_after_a_replacement(store, path, c
         moved.close()
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_waiting_claim_goes_to_the_replacement_file(store, path):
     epoch = store.ping().epoch
     blocker = sqlite3.connect(path, isolation_level=None)
@@ -137,7 +137,7 @@ def fill_up(store):
     raise AssertionError("the store never filled up")
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_full_database_is_transient_and_keeps_the_connection(store):
     store.ping()
     connection = pooled_file(store)
@@ -203,7 +203,7 @@ def folder():
         yield Path(name)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_missing_permissions_are_reported_with_advice(folder):
     folder.chmod(0o755)
     for name in ("readonly", "locked", "hidden"):
@@ -225,7 +225,7 @@ def test_missing_permissions_are_reported_with_advice(folder):
     assert all("that this user can read and write, in an existing" in text for text, _ in result.values()), result
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_history_and_file_size_are_bounded(path):
 
     clock = ManualClock()

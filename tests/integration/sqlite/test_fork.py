@@ -28,7 +28,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_forking_under_load_harms_neither_parent_nor_child(store, path):
     def complete_run(worker, number):
         assert claim(store, f"job{worker}", slot(number), "token") == "won"
@@ -50,7 +50,7 @@ def _claim_and_leave(pipe, path):
     store.close()
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_child_keeps_its_writes_after_other_processes_close_the_file(store, path):
     """If the child relied on inherited locks, the last other process would delete its -wal file."""
     assert claim(store, "job", slot(0), "0", overlap="allow") == "won"

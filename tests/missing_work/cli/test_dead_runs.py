@@ -16,7 +16,7 @@ from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 START = datetime(2031, 3, 4, 2, 50, tzinfo=timezone.utc)
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
@@ -112,12 +112,11 @@ def test_dead_run_without_attempts_is_closed(crash, kind, words, done, missing):
     assert (sorted(site.done), site.missing) == (done, missing)
 
 
-@both_kinds
+@pytest.mark.parametrize("kind", ["code", pytest.param("stored", marks=pytest.mark.release)])
 @pytest.mark.parametrize("max_attempts", [1, 3])
 @pytest.mark.parametrize(
     "options", [{}, {"plain": True}, {"covers_missed": True}, {"covers_missed": True, "overlap": "allow"}]
 )
-@pytest.mark.long_except(kind=["code"])
 def test_repair_makes_the_calls_of_its_plan(crash, kind, max_attempts, options):
     site = crash(kind, max_attempts=max_attempts, **options)
     result = json.loads(site.command("rerun", "--missing", "--yes", "--json"))
@@ -250,9 +249,8 @@ def test_crash_inside_a_rerun_does_its_slot_once(crash, kind, max_attempts, word
     assert (site.done.count(4), 4 in site.missing) == (1, False)
 
 
-@both_kinds
+@pytest.mark.parametrize("kind", ["code", pytest.param("stored", marks=pytest.mark.release)])
 @pytest.mark.parametrize("words", [["rerun", "job"], ["run", "job"], ["rerun", "--missing", "--yes"]])
-@pytest.mark.long_except(kind=["code"])
 def test_slot_during_the_continued_run_is_lost(crash, kind, words):
     site = crash(kind)
     site.duration = 15 * 60

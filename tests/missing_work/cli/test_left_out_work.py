@@ -9,7 +9,7 @@ import pytest
 from leaselib import At
 from tests.missing_work.cli.shop import Shop
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 JOBS = {
     "ctx": ("code", {}),

@@ -119,7 +119,7 @@ def test_rerun_warns_about_overlaps_before_it_queues(cli, db, monkeypatch, overl
     assert len(queued_slots(db.store, "sync")) == queued
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("repair", ["rerun", "dismiss"])
 def test_repaired_slots_are_no_longer_reported(cli, db, repair):
     put_hourly(db, "sync", 2)

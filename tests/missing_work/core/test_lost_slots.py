@@ -44,7 +44,7 @@ def occupy(world, instance, duration_ms):
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("change", ["none", "added", "replaced", "long downtime"])
 def test_slot_waits_for_a_worker_until_the_next_slot_but_not_through_downtime(kind, change):

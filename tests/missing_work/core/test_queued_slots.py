@@ -8,6 +8,7 @@ from leaselib._util.clock import from_ms
 from tests.missing_work.store_world import store_world
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import DELIVERED, JobSpec, Work, World, lost_request, lost_response, spec
+from tests.support.store_registry import each_store
 
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
@@ -55,9 +56,8 @@ class Backlog:
         return [(self.slots.index(event.slot_ms), event.reason, event.count) for event in events]
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(store_name=["memory"])
-@pytest.mark.default_stores
+@pytest.mark.slow
+@each_store("memory", others=pytest.mark.release, variants=False)
 @both_kinds
 @pytest.mark.parametrize("names", ["a", "abc"])
 def test_slots_behind_a_long_run_are_listed_and_reported_once(sut, kind, names):

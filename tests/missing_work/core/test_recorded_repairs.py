@@ -14,7 +14,7 @@ from tests.support.harness import Delivery, Work, World, spec
 from tests.support.incidents import Incident, after_downtime, both_kinds, lost, queue_reruns, slot, start
 from tests.support.stored_runs import queued_slots, run, state_of
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 @both_kinds

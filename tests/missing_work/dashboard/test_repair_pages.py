@@ -18,7 +18,7 @@ from tests.support.dashboard import Response, allow_all, confirm_plan, fetch, fr
 from tests.support.job_records import HOUR, START, Records
 from tests.support.stored_runs import run_queued
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 PLAN_BUTTONS = {"/": "rerun_all_missing", "/?filter=lost": "rerun_all_missing", "/job?name=sync": "rerun_missing"}
 

@@ -27,8 +27,8 @@ from tests.support.virtual_programs import empty_stores
 MAX_SEEDS = 400
 MAX_DAYS = 40
 QUICK_WALKS = 400
-SLOW = (pytest.mark.long, pytest.mark.timeout(600))
-SLOW_PROCESSES = (*SLOW, pytest.mark.system)
+RELEASE = (pytest.mark.release, pytest.mark.timeout(600))
+RELEASE_SYSTEM = (*RELEASE, pytest.mark.system)
 
 
 @contextlib.contextmanager
@@ -54,7 +54,7 @@ class Walks:
 
     @property
     def marks(self):
-        return SLOW if self.walks > QUICK_WALKS else ()
+        return RELEASE if self.walks > QUICK_WALKS else ()
 
     def detects(self, bug, request):
         for seed in range(self.walks):
@@ -72,7 +72,7 @@ class SeededCore:
     invariant: str
     requires: Callable = lambda plan: True
     seeds: Sequence[int] = range(MAX_SEEDS)
-    marks = SLOW
+    marks = RELEASE
 
     def fails(self, plan):
         return self.invariant in runner.violated_invariants(plan)
@@ -91,7 +91,7 @@ class SeededCoreOnStore:
 
     invariant: str
     store: str
-    marks = SLOW_PROCESSES
+    marks = RELEASE_SYSTEM
 
     def detects(self, bug, request):
         with installed(bug), STORES[self.store].factory(request.getfixturevalue("tmp_path")) as store:
@@ -105,7 +105,7 @@ class Stress:
     invariant: str
     workload: str
     store: str = "memory"
-    marks = SLOW_PROCESSES
+    marks = RELEASE_SYSTEM
 
     def detects(self, bug, request):
         with empty_stores(self.store, request.getfixturevalue("tmp_path")) as new_store, installed(bug):
@@ -127,7 +127,7 @@ class Workday:
 
     invariant: str
     first: int = 0
-    marks = SLOW_PROCESSES
+    marks = RELEASE_SYSTEM
 
     def fails(self, seed):
         return self.invariant in _ids(run_day(seed)[1])
@@ -147,7 +147,7 @@ class Scenario:
 
     invariant: str
     run: Callable
-    marks = (*SLOW_PROCESSES, pytest.mark.timing)
+    marks = (*RELEASE_SYSTEM, pytest.mark.timing)
 
     def detects(self, bug, request):
         new_folder = request.getfixturevalue("tmp_path_factory").mktemp
@@ -163,14 +163,14 @@ class FailingTest:
     path: str
     store: str = "memory"
     invariant = None
-    marks = SLOW_PROCESSES
+    marks = RELEASE_SYSTEM
 
     def detects(self, bug, request):
         with STORES[self.store].factory(request.getfixturevalue("tmp_path")) as correct:
             correct.store.ping()  # This skips the test if the server is not installed.
         command = [sys.executable, "-m", "pytest", "-x", "--stores", self.store, f"tests/{self.path}"]
         if "::" not in self.path:
-            command += ["--long", "-m", "not long"]  # Include the extended tests.
+            command += ["--slow"]
         with installed(bug):
             output = subprocess.run(command, cwd=PROJECT_ROOT, capture_output=True, text=True).stdout
         print(output)

@@ -14,7 +14,7 @@ MORE_SEEDS = range(400, 1_500)
 
 
 @pytest.mark.parametrize(
-    "seeds", [QUICK_SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.long)], ids=["quick", "more"]
+    "seeds", [QUICK_SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.release)], ids=["quick", "more"]
 )
 def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
     """Reproduce a failure with `Walk(seed).report()`."""
@@ -26,7 +26,7 @@ def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
     assert not broken, f"{len(broken)} walks failed, including: {dict(list(broken.items())[:5])}"
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_walks_reach_every_outcome() -> None:
     reached: Counter[str] = Counter()
     for seed in range(1_000):

@@ -33,7 +33,7 @@ from tests.support.store_registry import StoreUnderTest
 EXAMPLES = 120
 STEPS = 50
 WALKS = 200
-DEPTHS = pytest.mark.parametrize("percent", [5, pytest.param(50, marks=pytest.mark.long)])
+DEPTHS = pytest.mark.parametrize("percent", [5, pytest.param(50, marks=pytest.mark.release)])
 JOBS = ("job", "jo*b")
 JOB_NAMES = st.sampled_from(JOBS)
 STATUS = st.sampled_from(["success", "failed"])
@@ -311,7 +311,7 @@ class Mirror:
         return self.at(now_ms).delete_expired(job)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @DEPTHS
 @pytest.mark.timeout(900)  # Shrinking a failure is slow.
 def test_store_matches_the_rules_on_generated_operations(sut: StoreUnderTest, effort: int, percent: int) -> None:

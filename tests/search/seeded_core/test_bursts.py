@@ -38,7 +38,7 @@ def dropped(monkeypatch):
     return outcomes
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_guarantees_hold_in_bursts(dropped, effort):
     for seed in range(4 * effort):
         violations = runner.run_plan(burst_plan(seed)).violations
@@ -47,7 +47,7 @@ def test_guarantees_hold_in_bursts(dropped, effort):
 
 
 @pytest.mark.system
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("backend", ["sqlite", "redis", "postgres"])
 def test_guarantees_hold_in_bursts_on_a_real_store(backend, dropped, effort, tmp_path):

@@ -22,6 +22,7 @@ from tests.search.seeded_core.store import RecordingStore
 from tests.search.seeded_core.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
 from tests.support.history import History, processes
+from tests.support.tiers import slow_except
 
 DEFAULT_SEEDS = 4
 LONG_SEEDS = 160
@@ -39,13 +40,12 @@ def assert_pairs_pass(first, step):
         assert runner.run_plan(plan).violations == [], description
 
 
-@pytest.mark.extended_except(seed=[0, 1])
-@pytest.mark.parametrize("seed", range(DEFAULT_SEEDS))
+@pytest.mark.parametrize("seed", slow_except(range(DEFAULT_SEEDS), 0, 1))
 def test_invariants_hold(seed):
     assert_seed_passes(seed)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     "seed",
     [
@@ -61,7 +61,7 @@ def test_invariants_hold_in_rare_situations(seed):
     assert_seed_passes(seed)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("part", range(PARTS))
 def test_invariants_hold_with_more_seeds(part, effort):
@@ -69,12 +69,12 @@ def test_invariants_hold_with_more_seeds(part, effort):
         assert_seed_passes(seed)
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_invariants_hold_for_a_sample_of_fault_pairs():
     assert_pairs_pass(first=0, step=307)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("part", range(PARTS))
 def test_invariants_hold_for_more_fault_pairs(part):
@@ -96,14 +96,14 @@ def test_plans_cover_every_kind_of_fault():
     assert kinds == {*FAULTS, SPLIT, *PERMANENT_FAULTS, *OPERATOR_ACTIONS}
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_seed_determines_the_history():
     first, repeated, other = [check_plan(make_plan(seed))[0].digest() for seed in (0, 0, 1)]
     assert first == repeated
     assert first != other
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_timeline_uses_relative_times_and_original_fault_numbers():
     plan = make_plan(5)
     kept = [1, len(plan.faults) - 1]

@@ -6,10 +6,11 @@ from tests.search.seeded_core.generator import LONG_RUN_SEEDS, make_plan
 from tests.search.seeded_core.real_store import check_plan_on
 from tests.search.seeded_core.timeline import relative_times
 from tests.support.store_registry import STORES
+from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
-BACKENDS = ["sqlite", "redis", "postgres", pytest.param("redis-cluster", marks=pytest.mark.long)]
+BACKENDS = ["sqlite", "redis", "postgres", pytest.param("redis-cluster", marks=pytest.mark.release)]
 
 
 @pytest.fixture
@@ -24,15 +25,14 @@ def assert_no_violations(real_store, seeds):
         assert [relative_times(str(violation)) for violation in violations] == [], f"seed {seed}"
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(backend=["sqlite"])
-@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.slow
+@pytest.mark.parametrize("backend", release_except(["sqlite", "redis", "postgres", "redis-cluster"], "sqlite"))
 def test_long_runs_survive_crashes_and_heartbeat_failures(real_store, effort):
     assert {"crash", "fail-heartbeats"} <= {fault.kind for fault in make_plan(LONG_RUN_SEEDS[0]).faults}
     assert_no_violations(real_store, LONG_RUN_SEEDS[:effort])
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_invariants_hold_under_random_faults(real_store, effort):
     assert_no_violations(real_store, range(6, 6 + 5 * effort))

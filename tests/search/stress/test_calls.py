@@ -10,7 +10,7 @@ MAX_CALLS = {"scheduled run": 206, "one-off": 370, "put_job": 226}
 """On SQLite. Each limit is about 3% above the count. Lower it after a gain."""
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_calls_stay_within_their_limits(tmp_path):
     report = run_program("tests.search.stress.calls", [tmp_path])
     for work, limit in MAX_CALLS.items():

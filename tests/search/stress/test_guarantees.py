@@ -15,14 +15,22 @@ def assert_guarantees(workload, seeds, new_store):
         assert not violations, f"{workload}, seed {seed}:\n" + "\n".join(map(str, violations[:10]))
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(workload=["busy", "restarts"])
-@pytest.mark.parametrize(("backend", "workload"), [*(("memory", name) for name in WORKLOADS), ("redis", "restarts")])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("backend", "workload"),
+    [
+        *(
+            pytest.param("memory", name, marks=() if name in ("busy", "restarts") else pytest.mark.release)
+            for name in WORKLOADS
+        ),
+        ("redis", "restarts"),
+    ],
+)
 def test_guarantees_hold(workload, new_store, effort):
     assert_guarantees(workload, range(effort), new_store)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize(
     ("backend", "seeds"), [("memory", 6), ("sqlite", 1), ("redis", 1), ("redis-cluster", 1), ("postgres", 1)]
@@ -31,6 +39,6 @@ def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, new_store, 
     assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), new_store)
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_same_seed_gives_the_same_report():
     assert run_scenario("heartbeat-failures", 1) == run_scenario("heartbeat-failures", 1)

@@ -10,34 +10,48 @@ from tests.support.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, extrac
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(seed=[2_022, 10])
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("backend", "seed"), [("memory", 0), ("sqlite", 2_022), ("sqlite", 3_015), ("redis", 10), ("postgres", 7)]
+    ("backend", "seed"),
+    [
+        pytest.param("memory", 0, marks=pytest.mark.release),
+        ("sqlite", 2_022),
+        pytest.param("sqlite", 3_015, marks=pytest.mark.release),
+        ("redis", 10),
+        pytest.param("postgres", 7, marks=pytest.mark.release),
+    ],
 )
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
 
-@pytest.mark.extended_except(seed=[4_001])
-@pytest.mark.parametrize("seed", [4_000, 4_001, 4_002, 4_003, 4_008])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(4_000, marks=pytest.mark.slow),
+        4_001,
+        pytest.param(4_002, marks=pytest.mark.slow),
+        pytest.param(4_003, marks=pytest.mark.slow),
+        pytest.param(4_008, marks=pytest.mark.slow),
+    ],
+)
 def test_work_survives_crashes_changes_and_hung_reruns(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [5_002, 5_004, 5_005])
 def test_queued_slots_are_listed_and_stalled_calls_are_not_repeated(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_digest_depends_on_the_actions_but_not_on_the_process():
     first, second = (run_day(2_022)[0].digest for _ in range(2))
     assert first == second != run_day(2_022, action_indexes=range(3))[0].digest
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [
@@ -77,7 +91,7 @@ def test_due_work_runs_or_is_accounted_for_on_more_days(backend, first, count, n
     assert_days_pass(backend, range(first, first + count * effort), new_store)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [
@@ -94,7 +108,7 @@ def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
     assert any(re.match(pattern, str(violation)) for violation in violations), violations
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [
@@ -112,7 +126,7 @@ def test_defect_of_release_0_7_is_detected(seed, pattern, tmp_path):
     assert any(re.match(pattern, str(violation)) for violation in violations), violations
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [
@@ -134,7 +148,7 @@ def test_defect_of_release_0_8_is_detected(seed, pattern, tmp_path):
     assert any(re.match(pattern, str(violation)) for violation in violations), violations
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [

@@ -24,9 +24,8 @@ SECONDS = 20.0
 
 @pytest.mark.timeout(150)
 @pytest.mark.parametrize("store", runner.STORES)
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timing
-@pytest.mark.every_commit
 def test_invariants_hold_under_faults_and_all_jobs_recover(store: str, effort: int, tmp_path: Path) -> None:
     result = runner.run(store, runner.DEFAULT_SEEDS[store], SECONDS * effort, tmp_path)
     print(result.summary)
@@ -60,7 +59,7 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("operation", lost_responses.OPERATIONS)
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timing
 def test_lost_response_neither_loses_nor_repeats_a_run(server: tuple[str, str, Any], operation: str) -> None:
     store, url, process = server

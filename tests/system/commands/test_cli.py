@@ -14,7 +14,7 @@ from leaselib import SQLiteStore
 from tests.support.waiting import until
 from tests.system.commands.helpers import POSIX_ONLY, ended_run, read
 
-pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
+pytestmark = [pytest.mark.slow, pytest.mark.system, POSIX_ONLY]
 
 CRONTAB = r"""
 GREETING = " grüß dich "
@@ -33,7 +33,7 @@ def work(ctx):
 """
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_crontab_runs_once_on_two_machines(start_python, tmp_path):
     home = tmp_path / "home"
     home.mkdir()
@@ -64,7 +64,7 @@ def test_sigterm_to_every_process_hands_over_a_command_that_exits_with_zero(star
         assert [(run.status, run.released) for run in store.runs("work")] == [("running", True)]
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(("user", "database"), [("bob", "shop"), ("alice", "blog")])
 def test_same_line_in_different_crontabs_is_reported(start_python, user, database):
     def start(user, database):
@@ -79,10 +79,13 @@ def test_same_line_in_different_crontabs_is_reported(start_python, user, databas
     assert "its own namespace" in warning
 
 
-@pytest.mark.long_except(last_line=["jobs.start()"])
 @pytest.mark.parametrize(
     ("target", "last_line"),
-    [("app:jobs", "jobs.start()"), ("./app.py:create()", "create = lambda: jobs"), ("app:jobs", "jobs.run_forever()")],
+    [
+        ("app:jobs", "jobs.start()"),
+        pytest.param("./app.py:create()", "create = lambda: jobs", marks=pytest.mark.release),
+        pytest.param("app:jobs", "jobs.run_forever()", marks=pytest.mark.release),
+    ],
 )
 def test_worker_runs_until_sigterm_and_hands_over(start_python, target, last_line):
     Path("app.py").write_text(PROGRAM + last_line)
@@ -113,8 +116,14 @@ scheduler.run_forever()
 """
 
 
-@pytest.mark.long_except(arguments=["-m leaselib worker app"])
-@pytest.mark.parametrize("arguments", ["-m leaselib worker app", "-m leaselib worker outer", "outer.py"])
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "-m leaselib worker app",
+        pytest.param("-m leaselib worker outer", marks=pytest.mark.release),
+        pytest.param("outer.py", marks=pytest.mark.release),
+    ],
+)
 def test_handlers_can_use_a_module_that_runs_forever_while_it_is_imported(start_python, arguments):
     Path("app.py").write_text(ENDLESS_IMPORT)
     Path("outer.py").write_text("from app import scheduler")
@@ -123,7 +132,7 @@ def test_handlers_can_use_a_module_that_runs_forever_while_it_is_imported(start_
         assert ended_run(store).result == 42
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")
 def test_crontab_as_pid_1_collects_daemons(start_python, tmp_path):
     container = ["unshare", "--pid", "--fork", "--kill-child"]
@@ -151,7 +160,7 @@ def test_crontab_as_pid_1_collects_daemons(start_python, tmp_path):
         assert ended_run(store, "watch").status == "success"  # A zombie would still accept signals.
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("hard_limit", [76, 1024])
 def test_crontab_with_more_commands_than_open_files_runs_them_all(start_python, hard_limit):
     jobs = [f"job{number}" for number in range(40)]

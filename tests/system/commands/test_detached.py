@@ -12,7 +12,7 @@ from tests.support.programs import require_program
 from tests.system.commands.helpers import INSTANCE, ended_run, existing, read, shell, started_pids, wait_until_gone
 
 pytestmark = [
-    pytest.mark.extended,
+    pytest.mark.slow,
     pytest.mark.system,
     pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux."),
 ]

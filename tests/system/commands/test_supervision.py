@@ -28,7 +28,7 @@ from tests.system.commands.helpers import (
     wait_until_gone,
 )
 
-pytestmark = [pytest.mark.extended, pytest.mark.system, POSIX_ONLY]
+pytestmark = [pytest.mark.slow, pytest.mark.system, POSIX_ONLY]
 
 LINUX_ONLY = pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")
 

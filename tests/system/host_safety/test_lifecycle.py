@@ -173,10 +173,20 @@ def check_end(folder, host, style, event, in_request, **site_options):
                 until(lambda: request(site), "the next process to serve", PATIENCE_S)
 
 
+CELLS_ON_EACH_COMMIT = [
+    ("gunicorn sync", IN_HOOK, "garbage collection"),
+    ("gunicorn sync", IN_HOOK, "slow import"),
+    ("gunicorn threads", "plain", "recycling", False),
+    ("gunicorn uvicorn --preload", "plain", "stop", False),
+    ("uwsgi", "plain", "stop", True),
+]
+
+
 def cell(*values):
     words = [{True: "busy", False: "idle"}.get(value, value) for value in values]
     is_rushed = HOSTS[values[0]].work_left_s < 1  # Its stop timeout is only a second or two.
-    return pytest.param(*values, id="-".join(words).replace(" ", "_"), marks=[pytest.mark.timing] * is_rushed)
+    marks = [] if values in CELLS_ON_EACH_COMMIT else [pytest.mark.release]
+    return pytest.param(*values, id="-".join(words).replace(" ", "_"), marks=marks + [pytest.mark.timing] * is_rushed)
 
 
 START_CELLS = [
@@ -194,24 +204,19 @@ END_CELLS = [
 ]
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "style", "obstacle"), START_CELLS)
-@pytest.mark.every_commit_if(name="gunicorn sync", style=IN_HOOK, obstacle="garbage collection")
-@pytest.mark.every_commit_if(name="gunicorn sync", style=IN_HOOK, obstacle="slow import")
 def test_jobs_start(tmp_path, name, style, obstacle):
     check_start(tmp_path, HOSTS[name], style, obstacle)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "style", "event", "in_request"), END_CELLS)
-@pytest.mark.every_commit_if(name="gunicorn threads", style="plain", event="recycling", in_request=False)
-@pytest.mark.every_commit_if(name="gunicorn uvicorn --preload", style="plain", event="stop", in_request=False)
-@pytest.mark.every_commit_if(name="uwsgi", style="plain", event="stop", in_request=True)
 def test_running_job_finishes_once(tmp_path, name, style, event, in_request):
     check_end(tmp_path, HOSTS[name], style, event, in_request)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timeout(600)
 def test_pyinstaller(tmp_path):
     with installed(tmp_path, PYINSTALLER, "plain") as (site, _):
@@ -228,7 +233,7 @@ def release_0_7(tmp_path):
     return extract_release(RELEASE_0_7, tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_release_0_7_starts_no_jobs(tmp_path, release_0_7, obstacle):
     with pytest.raises(AssertionError, match="waiting for a job to run"):
@@ -236,7 +241,7 @@ def test_release_0_7_starts_no_jobs(tmp_path, release_0_7, obstacle):
     assert "Booting worker" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("name", "event", "in_request"),
     [cell("gunicorn uvicorn --preload", STOP, False), cell("gunicorn sync", RECYCLING, True)],

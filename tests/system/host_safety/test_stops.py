@@ -9,7 +9,7 @@ from tests.support.processes import signal_group
 from tests.system.host_safety.lifecycle_hosts import FILES, UWSGI
 from tests.system.private_names.harness import PATIENCE_S, WatchedSite, stop_during_run
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 EVENT_STREAM = """
 import asyncio, probe

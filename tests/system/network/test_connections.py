@@ -14,7 +14,7 @@ from tests.support.postgres_servers import pgbouncer
 from tests.support.resolver import fake_resolver
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 STORES = ["redis", "postgres"]
 SINGLE_SERVERS = [*STORES, "redis-tls", "postgres-tls", "pgbouncer"]

@@ -10,7 +10,7 @@ from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.long,
+    pytest.mark.release,
     pytest.mark.timing,
     pytest.mark.parametrize("kind", ["redis", "postgres"]),
 ]

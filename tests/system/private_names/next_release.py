@@ -33,7 +33,7 @@ class Rename(NamedTuple):
         """Link to the installed package, replace the files that change, and return how many do."""
         spec = importlib.util.find_spec(package)
         if spec is None:
-            pytest.skip(f"{package} is not installed. To install it: pip install --group test-long")
+            pytest.skip(f"{package} is not installed. To install it: pip install --group test-release")
         origin = Path(spec.origin)
         root = origin.parent if spec.submodule_search_locations else origin
         if not (folder / root.name).exists():  # An earlier change may have installed it.

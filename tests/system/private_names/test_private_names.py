@@ -13,22 +13,21 @@ ENTRIES = [*servers.ENTRIES, *frameworks.ENTRIES]
 SCENARIOS = list(dict.fromkeys(entry.scenario for entry in ENTRIES if entry.error is None))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("entry", [entry for entry in ENTRIES if entry.quick], ids=str)
-@pytest.mark.every_commit
 def test_quick_form(entry, tmp_path):
     check(entry, tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.system
 @pytest.mark.parametrize("entry", [entry for entry in ENTRIES if not entry.quick], ids=str)
 def test_changed_name(entry, tmp_path):
     check(entry, tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.system
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name.replace(" ", "_"))
 def test_installed_release_keeps_the_guarantee_without_a_warning(scenario, tmp_path):

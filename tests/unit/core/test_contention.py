@@ -49,7 +49,7 @@ def once_each(*slots_ms):
     return Counter((job, slot_ms) for job in JOBS for slot_ms in slots_ms)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("jitter", [0, 1])
 def test_every_slot_runs_once_with_a_fraction_of_the_claims(jitter):
     world = cluster("abcdef", jitter=jitter)
@@ -73,7 +73,7 @@ def test_instances_stop_competing_for_the_same_slots():
     assert len(second_batches) == 3
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_preview_is_limited_and_travels_only_with_claims():
     jobs = [f"job{number}" for number in range(3 * MAX_PREVIEWED_CLAIMS)]
     world, _ = behind_another_instance(jobs)

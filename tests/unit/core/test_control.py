@@ -218,8 +218,9 @@ def test_overdue_scan_waits_until_jobs_have_caught_up(event):
     assert a.overdue_scans in (1, 2)  # These 60 seconds are part of two minutes.
 
 
-@pytest.mark.extended_except(share=[0.99])
-@pytest.mark.parametrize("share", [0.0, 0.5, 0.99])
+@pytest.mark.parametrize(
+    "share", [pytest.param(0.0, marks=pytest.mark.slow), pytest.param(0.5, marks=pytest.mark.slow), 0.99]
+)
 @pytest.mark.parametrize("start_ms", [0, 25_000, 55_000])
 def test_single_instance_scans_in_every_minute(share, start_ms):
     world = World()

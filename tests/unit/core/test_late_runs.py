@@ -46,8 +46,7 @@ def late_day(kind, names, obstacle, work_ms, job_count=1):
 
 
 @pytest.mark.parametrize("kind", ["code", "stored"])
-@pytest.mark.extended_except(names=["a"])
-@pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.parametrize("names", ["a", pytest.param("abc", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("obstacle", ["lock", "outage", "freeze"])
 class TestJobThatWasHeldUp:
     @pytest.mark.parametrize("work_ms", [20, 2_000])
@@ -72,10 +71,9 @@ class TestJobThatWasHeldUp:
         assert (last.started_at - last.slot).total_seconds() < 1
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(max_waiting=[5], kind=["stored"])
-@pytest.mark.parametrize("kind", ["code", "stored"])
-@pytest.mark.parametrize("max_waiting", [5, 1_000])
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [pytest.param("code", marks=pytest.mark.release), "stored"])
+@pytest.mark.parametrize("max_waiting", [5, pytest.param(1_000, marks=pytest.mark.release)])
 def test_many_jobs_that_were_held_up_run_every_slot(kind, max_waiting, monkeypatch):
     """Instances then preview their claims, and unload stored jobs between slots."""
     for module in (due_scan, shard):
@@ -113,9 +111,11 @@ def test_queued_rerun_does_not_make_held_slots_overlap():
     assert [event.slot_ms - START_MS for event in a.events("start")[:4]] == [5_000, 10_000, 15_000, 20_000]
 
 
-@pytest.mark.extended_except(outage_ms=[16000])
 @pytest.mark.parametrize("kind", ["code", "stored"])
-@pytest.mark.parametrize("outage_ms", [8_000, 16_000, 40_000])
+@pytest.mark.parametrize(
+    "outage_ms",
+    [pytest.param(8_000, marks=pytest.mark.slow), 16_000, pytest.param(40_000, marks=pytest.mark.slow)],
+)
 @pytest.mark.parametrize("head_start_ms", [0, 3_000])
 def test_run_that_ends_during_an_outage_overlaps_no_slot(kind, outage_ms, head_start_ms):
     """The backup may reconnect before the runner has stored its result."""

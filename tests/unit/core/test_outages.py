@@ -11,9 +11,10 @@ from tests.support.harness import START_MS, Delivery, Work, World, spec, transie
 WRITES = ("claim", "heartbeat", "finish", "release", "probe")
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(every=[600])
-@pytest.mark.parametrize("every", [10, 600, 86_400])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "every", [pytest.param(10, marks=pytest.mark.release), 600, pytest.param(86_400, marks=pytest.mark.release)]
+)
 @pytest.mark.parametrize("refused", [(), WRITES], ids=["unreachable", "full"])
 def test_outage_emits_one_error_and_a_prompt_store_ok(every: int, refused):
     """A full store still serves reads, which must not end the outage."""
@@ -132,7 +133,7 @@ def test_slots_missed_in_an_outage_become_one_skip_and_one_catch_up():
     assert [(event.slot_ms, event.reason) for event in a.events("start")][1:] == [(START_MS + 300_000, "catch-up")]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 4])
 def test_slot_due_in_an_outage_is_caught_up_rather_than_skipped_as_busy(workers: int):
     world = World()

@@ -235,7 +235,7 @@ def test_probe_that_fails_for_one_job_is_repeated_with_another():
     assert world.batch_count < 20 + 65_000 // ACTION_POLL_MS
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(("shard", "rounds"), [("", 1), ("a node", 10)])
 def test_jobs_are_refreshed_periodically_without_duplicating_retries(shard: str, rounds: int):
     world = World()

@@ -17,8 +17,7 @@ from tests.support.harness import (
     spec,
     transient_error,
 )
-
-SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 60))]
+from tests.support.tiers import release_except, slow_except
 
 
 def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:
@@ -205,13 +204,11 @@ def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
     assert b.summary("start", "skip") == [("start", "scheduled")]
 
 
-@pytest.mark.extended_except(seed=[0])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [*slow_except(range(4), 0), *release_except(range(4, 60))])
 def test_random_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_outage(random.Random(seed)) == []
 
 
-@pytest.mark.long_except(seed=[0])
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", release_except(range(60), 0))
 def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_shard_outage(random.Random(seed)) == []

@@ -40,7 +40,7 @@ class Site:
 
 
 @both_kinds
-@pytest.mark.extended
+@pytest.mark.slow
 def test_restart_wins_no_more_takeovers_than_its_share(kind):
     winners = []
     for seed in range(12):

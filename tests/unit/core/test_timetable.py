@@ -166,7 +166,7 @@ def test_wall_clock_step_is_detected_within_a_second():
     assert len(world.sent("ping")) == ping_count + 1
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(("lease", "heartbeat"), [(30, 5), (600, 5), (30, 14), (600, 200)])
 def test_idle_instance_contacts_the_store_twice_per_lease(lease, heartbeat):
     world = World()

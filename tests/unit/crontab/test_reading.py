@@ -318,7 +318,7 @@ def test_escaped_text_survives(command, input_lines):
     assert split_input(text) == (command, "".join(f"{line}\n" for line in input_lines))
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @settings(seeded, max_examples=300)
 @given(st.integers(0, len(SAMPLE)), st.integers(0, 30), st.binary(max_size=6) | st.sampled_from([codecs.BOM_UTF16]))
 def test_damaged_file_gives_jobs_or_errors_with_lines(start, length, inserted):

@@ -8,8 +8,7 @@ from leaselib._hosts import alembic
 from leaselib._hosts.alembic import POSTGRES_TABLES, protect_tables
 
 
-@pytest.mark.long  # The `test` group has no Alembic.
-@pytest.mark.every_commit
+@pytest.mark.slow  # The `test` group has no Alembic.
 @pytest.mark.parametrize(
     ("schema", "tables", "dropped"),
     [

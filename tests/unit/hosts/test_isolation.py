@@ -128,7 +128,7 @@ def test_failing_teardown_is_logged_and_does_not_fail_the_run(caplog):
 
 
 @pytest.mark.system
-@pytest.mark.extended
+@pytest.mark.slow
 def test_django_forgets_language_and_zone_but_reuses_its_clients(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", DJANGO_PROGRAM)

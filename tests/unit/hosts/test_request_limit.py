@@ -72,8 +72,7 @@ def test_wait_is_bounded(start_job, monkeypatch):
     until(lambda: is_reached(limit, 10))
 
 
-@pytest.mark.long  # The `test` group has no uvicorn.
-@pytest.mark.every_commit
+@pytest.mark.slow  # The `test` group has no uvicorn.
 @pytest.mark.parametrize("limit", [10, None])
 def test_standalone_uvicorn_serves_until_the_job_has_ended(start_job, limit):
     uvicorn = pytest.importorskip("uvicorn")
@@ -87,8 +86,7 @@ def test_standalone_uvicorn_serves_until_the_job_has_ended(start_job, limit):
         assert asyncio.run(server.on_tick(1)) == (limit is not None)
 
 
-@pytest.mark.long  # The `test` group has no uvicorn.
-@pytest.mark.every_commit
+@pytest.mark.slow  # The `test` group has no uvicorn.
 def test_start_while_uvicorn_loads_the_application_postpones_the_limit_before_there_is_a_server(start_job):
     def create_app():
         with Scheduler("memory://", handle_sigterm=False):

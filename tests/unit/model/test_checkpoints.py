@@ -38,7 +38,7 @@ def no_limit_on_digits() -> Iterator[None]:
     sys.set_int_max_str_digits(limit)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @given(VALUES)
 def test_json_values_round_trip(value: object) -> None:
     text = encode_checkpoint(value)
@@ -128,7 +128,7 @@ def test_oversized_text_is_rejected_before_parsing():
         check_checkpoint("not JSON" * 10_000)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @given(VALUES)
 def test_result_size_limit_is_exact(value):
     padding = "x" * (MAX_RESULT_BYTES - len(encode_checkpoint([value, ""]).encode()))

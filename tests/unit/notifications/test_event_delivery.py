@@ -23,6 +23,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib.events import EVENT_NAMES
 from leaselib.stores import MemoryStore
+from tests.support.tiers import release_except
 
 
 def event(name="success", **fields):
@@ -328,11 +329,10 @@ LOGGING_SETUPS = {
 }
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(setup=["none", "dictConfig"])
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("when", ["early", "late"])
-@pytest.mark.parametrize("setup", LOGGING_SETUPS)
+@pytest.mark.parametrize("setup", release_except(LOGGING_SETUPS, "none", "dictConfig"))
 def test_failure_is_visible_with_any_logging_configuration(setup, when):
     program = FAILING_PROGRAM.format(setup=LOGGING_SETUPS[setup], **{"early": "", "late": "", when: "configure()"})
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=True)
@@ -342,7 +342,7 @@ def test_failure_is_visible_with_any_logging_configuration(setup, when):
     assert done.stderr.count("job=") == 1
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_application_logger_class_is_used():
     setup = """

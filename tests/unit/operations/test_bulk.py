@@ -15,9 +15,10 @@ from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.stored_jobs import put_planning
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.instance_info import register_instance
+from tests.support.store_registry import each_store
 from tests.support.stored_runs import queued_slots, run, run_queued, state_of
 
-pytestmark = [pytest.mark.default_stores, pytest.mark.extended_except(store_name=["memory", "sqlite"])]
+pytestmark = each_store("memory", "sqlite", others=pytest.mark.slow, variants=False)
 
 FAILED = Selection(state="failed")
 LOST = Selection(state="lost")

@@ -81,7 +81,7 @@ def test_master_without_workers_runs_no_jobs_and_reports_that_once(serve):
     assert "ran in" not in output
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("has_waiting_run", [False, True])
 def test_stopped_master_reports_only_a_run_that_still_waits(serve, has_waiting_run):
@@ -94,7 +94,7 @@ def test_stopped_master_reports_only_a_run_that_still_waits(serve, has_waiting_r
     assert (NO_JOBS in output) == has_waiting_run
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize(("url", "runs"), [("sqlite:///jobs.db", 1), ("memory://", 2)])
 def test_run_now_of_the_master_runs_in_one_worker_per_store(serve, url, runs):
@@ -107,7 +107,7 @@ def test_run_now_of_the_master_runs_in_one_worker_per_store(serve, url, runs):
     assert sorted(output.splitlines()) == ["ran in worker"] * runs + ["worker has started"] * 2
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_fork_server_expects_no_worker(serve):
     assert NO_JOBS not in serve("""
@@ -118,7 +118,7 @@ def test_fork_server_expects_no_worker(serve):
     """)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_master_refuses_to_run_an_unknown_job(serve):
     assert "snyc" in serve("""
@@ -132,7 +132,7 @@ def test_master_refuses_to_run_an_unknown_job(serve):
     """)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("hook", ["scheduler.stop()", "os.environ.update(LEASELIB_DISABLED='1')"])
 def test_hook_that_keeps_the_workers_from_starting_is_reported(serve, hook):
@@ -144,7 +144,7 @@ def test_hook_that_keeps_the_workers_from_starting_is_reported(serve, hook):
     assert "worker has started" not in output
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_hook_that_restarts_the_scheduler_keeps_the_run_of_the_master(serve):
     output = serve("""
@@ -155,7 +155,7 @@ def test_hook_that_restarts_the_scheduler_keeps_the_run_of_the_master(serve):
     assert sorted(output.splitlines()) == ["ran in worker", "worker has started"]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize(("in_thread", "has_workers", "reports"), [(True, True, 1), (True, False, 0), (False, True, 0)])
 def test_job_that_the_workers_miss_is_reported_once(serve, in_thread, has_workers, reports):
@@ -177,7 +177,7 @@ def test_job_that_the_workers_miss_is_reported_once(serve, in_thread, has_worker
     assert output.count("The running workers will not see") == reports
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 def test_process_that_becomes_a_master_leaves_its_jobs_to_a_worker_with_its_own_name(serve):
     output = serve("""

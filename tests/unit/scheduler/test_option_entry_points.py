@@ -13,6 +13,7 @@ from leaselib._config.options import JobOptionsDict, StoredOptionsDict
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 from leaselib.testing._instance import NoJitter
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 
 SLOT = datetime(2090, 1, 1, tzinfo=timezone.utc)
@@ -95,7 +96,6 @@ STORED_ENTRY_POINTS = {
     "copy": stored(copy),
 }
 ENTRY_POINTS = CODE_ENTRY_POINTS | HANDLER_ENTRY_POINTS | STORED_ENTRY_POINTS
-QUICK_ENTRY_POINTS = ("add", "handler", "put_job", "put_jobs with a dict")
 
 
 class Trial:
@@ -259,12 +259,8 @@ def ping(trial, monkeypatch):
     return bool(paths)
 
 
-@pytest.mark.long_except(entry_point=["add"])
 @pytest.mark.parametrize("option", JobOptionsDict.__annotations__)
-@pytest.mark.parametrize(
-    "entry_point",
-    [pytest.param(name, marks=() if name in QUICK_ENTRY_POINTS else pytest.mark.long) for name in ENTRY_POINTS],
-)
+@pytest.mark.parametrize("entry_point", release_except(ENTRY_POINTS, "add"))
 def test_option_has_its_effect_or_is_refused(monkeypatch, entry_point, option):
     """A new option needs a function of its name in this module that returns whether its effect occurred."""
 

@@ -16,9 +16,16 @@ def hourly(handler, **options):
     return scheduler, Simulation(scheduler, at=START, raise_errors=False)
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(history_size=[1])
-@pytest.mark.parametrize("history_size", [0, 1, 3, 100])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "history_size",
+    [
+        pytest.param(0, marks=pytest.mark.release),
+        1,
+        pytest.param(3, marks=pytest.mark.release),
+        pytest.param(100, marks=pytest.mark.release),
+    ],
+)
 def test_last_success_survives_trimming_even_if_no_run_has_asked_for_it(history_size):
     seen = []
 

@@ -49,7 +49,7 @@ with scheduler:
 """
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_checkpoint_after_finish_is_rejected(store):
     assert [event.name for event in run_and_collect_events(store, handler)] == ["success"]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_flush_behind_the_handlers_own_lock_fails_before_the_lease_ends(store):
     """An abort would roll the transaction back, and the next attempt would resume after its work."""
 

@@ -47,7 +47,7 @@ def test_fields_select_these_slots(fields: dict[str, Any], first: str, second: s
     assert parse_schedule(schedule.describe()) == schedule
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None, derandomize=True)
 @given(
     st.fixed_dictionaries(
@@ -137,7 +137,7 @@ def test_stored_text_is_stable(schedule: Schedule, text: str) -> None:
     assert parse_schedule(text) == schedule
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(st.sampled_from([None, 1, 700, 7_000]), st.integers(0, 20_000), st.integers(5_000, 20_000), st.data())
 def test_bounds_are_inclusive_and_start_sets_the_phase(

@@ -452,7 +452,7 @@ def test_times_that_meet_at_the_end_of_the_gap_are_one_slot() -> None:
     assert forward(schedule, start, end) == backward(schedule, start, end) == [utc("2025-03-09T10:00Z")]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("expression", ["30 2 * * *", "0 2,3 * * *", "*/15 * * * *", "0 * * * *", "0 0-23 * * *"])
 def test_every_slot_is_a_valid_local_time(expression: str) -> None:
     for zone in ("America/New_York", "US/Pacific", "Australia/Lord_Howe", "Asia/Beirut", "Europe/London"):
@@ -495,9 +495,17 @@ ODD_CHANGES = [
 ]
 
 
-@pytest.mark.long_except(expression=["30 0,1,2,3 * * *"])
 @pytest.mark.parametrize(("zone", "change"), ODD_CHANGES)
-@pytest.mark.parametrize("expression", ["0 * * * *", "*/15 * * * *", "0 0-23 * * *", "30 0,1,2,3 * * *", "@daily"])
+@pytest.mark.parametrize(
+    "expression",
+    [
+        pytest.param("0 * * * *", marks=pytest.mark.release),
+        pytest.param("*/15 * * * *", marks=pytest.mark.release),
+        pytest.param("0 0-23 * * *", marks=pytest.mark.release),
+        "30 0,1,2,3 * * *",
+        pytest.param("@daily", marks=pytest.mark.release),
+    ],
+)
 def test_next_and_latest_agree_around_unusual_changes(expression: str, zone: str, change: str) -> None:
     schedule, middle = Cron(expression, zone), utc(change)
     start, end = middle - timedelta(days=1), middle + timedelta(days=1)

@@ -118,7 +118,7 @@ def check_window(expression: str, zone: str, start: datetime, oracle_start: date
     assert backward[::-1] == expected
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @checks
 @given(st.one_of(FIVE_FIELDS, SIX_FIELDS), st.sampled_from(ZONES), INSTANTS)
 def test_next_and_latest_are_inverses(expression: str, zone: str, instant: datetime) -> None:
@@ -134,7 +134,7 @@ def test_next_and_latest_are_inverses(expression: str, zone: str, instant: datet
     assert schedule.latest(slot - timedelta(microseconds=1)) == before
 
 
-@pytest.mark.long
+@pytest.mark.release
 @checks
 @given(st.one_of(DAILY_FIVE, FIVE_FIELDS), st.sampled_from(CHANGES), st.integers(-30 * 3600, 20 * 3600))
 def test_slots_around_a_clock_change_match_the_oracle(
@@ -145,7 +145,7 @@ def test_slots_around_a_clock_change_match_the_oracle(
     check_window(expression, change[0], start, oracle_start, near(change, 30 * 3600))
 
 
-@pytest.mark.long
+@pytest.mark.release
 @settings(checks, max_examples=12)
 @given(DAILY_SIX, st.sampled_from(CHANGES), st.integers(-2 * 3600, 3600))
 def test_slots_with_seconds_match_the_oracle(expression: str, change: tuple[str, int, int, int], offset_s: int) -> None:
@@ -161,7 +161,7 @@ def offset(at: datetime, zone: ZoneInfo) -> timedelta | None:
     return at.astimezone(zone).utcoffset()
 
 
-@pytest.mark.long
+@pytest.mark.release
 @checks
 @given(FIVE_FIELDS, st.sampled_from(ZONES), INSTANTS)
 def test_slots_at_random_times_match_the_oracle(expression: str, zone: str, instant: datetime) -> None:
@@ -185,7 +185,7 @@ def wraps(text: str) -> bool:
     return any(int(first) > int(last) for first, last in ends)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @checks
 @given(
     MINUTES.filter(lambda text: not wraps(text)), CRONSIM_DAYS, st.sampled_from(["*", "2", "*/3", "4-9"]),

@@ -219,16 +219,15 @@ def test_rare_dates_are_found_in_both_directions(
         assert (schedule.next(started), schedule.latest(second)) == (first, second)
 
 
-@pytest.mark.long_except(zone=["UTC"])
 @pytest.mark.parametrize(
     ("expression", "zone"),
     [
         ("0 0 29 2 */7", "UTC"),
-        ("0 0 29 2 */7", "America/New_York"),
-        ("*/15 * 29 2 */7", "America/New_York"),
-        ("*/15 2 29 2 */7", "Asia/Beirut"),
-        ("* * * * * *", "Europe/Paris"),
-        ("0 0 L 2 5#5", "Antarctica/Troll"),
+        pytest.param("0 0 29 2 */7", "America/New_York", marks=pytest.mark.release),
+        pytest.param("*/15 * 29 2 */7", "America/New_York", marks=pytest.mark.release),
+        pytest.param("*/15 2 29 2 */7", "Asia/Beirut", marks=pytest.mark.release),
+        pytest.param("* * * * * *", "Europe/Paris", marks=pytest.mark.release),
+        pytest.param("0 0 L 2 5#5", "Antarctica/Troll", marks=pytest.mark.release),
     ],
 )
 def test_search_is_bounded_from_any_start_time(expression: str, zone: str) -> None:
@@ -241,7 +240,7 @@ def test_search_is_bounded_from_any_start_time(expression: str, zone: str) -> No
             schedule.latest(instant)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_expression_that_daylight_saving_always_skips_is_rejected() -> None:
     _cron_search._spans.cache_clear()
     message = r"'\*/15 2 \* 3 0#2' America/New_York never matches: .*always skips its times"
@@ -277,7 +276,7 @@ def test_slots_before_1970_use_historical_offsets() -> None:
 # --- counting --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_count_includes_both_ends_and_stops_at_the_limit() -> None:
     schedule = Cron("*/15 * * * *")
     noon, one = ms(2026, 1, 1, 12), ms(2026, 1, 1, 13)
@@ -346,7 +345,7 @@ def test_description_contains_expression_and_zone() -> None:
     assert repr(Cron("0 6 * * *")) == "<cron '0 6 * * *' UTC>"
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_threads_can_share_a_schedule() -> None:
     schedules = [Cron(e, z) for e in ("*/7 * * * *", "30 1,2,3 * * *") for z in ("Europe/Paris", "America/Havana")]
 

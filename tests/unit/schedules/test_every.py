@@ -96,7 +96,7 @@ def test_error_repeats_invalid_keywords(keywords: dict[str, float], written: str
     assert str(raised.value).startswith(f"every({written}")
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore:The 'generic' unit")  # numpy 2.5 warns of timedelta64(300)
 def test_numpy_numbers_and_durations_are_accepted() -> None:
     """NumPy treats timedelta64 as an integer whatever its unit, so it needs special handling."""

@@ -38,7 +38,7 @@ def test_runs_keep_their_weekday_and_time_all_year() -> None:
     assert PAYROLL.tz is PARIS
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @seed(1)
 @settings(max_examples=150)
 @given(st.sampled_from(CLOCK_CHANGES), st.integers(0, 2), st.integers(-3 * 96, 3 * 96), st.integers(-1, 1))

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.long]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 PROGRAM = """
 import leaselib, {package}

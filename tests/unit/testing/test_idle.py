@@ -8,6 +8,7 @@ import pytest
 
 from leaselib import At, Cron, Every, Scheduler, StoreError
 from leaselib.testing import Simulation, _cluster
+from tests.support.tiers import release_except
 
 JOBS = ("plain", "slow", "failing", "recurring")
 
@@ -72,9 +73,8 @@ def describe_event(event):
     return event.at, event.name, event.runner, event.job, event.slot, event.attempt, event.reason, event.count
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(seed=[0])
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", release_except(range(40), 0))
 def test_skipping_idle_time_changes_no_result(seed, monkeypatch):
     with_skipping = observe(seed)
     monkeypatch.setattr(_cluster, "skip_idle_time", lambda *_: None)

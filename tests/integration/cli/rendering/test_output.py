@@ -92,7 +92,7 @@ def test_right_to_left_text_is_isolated_only_on_terminals(set_terminal_width):
 
 
 @given(st.text().map(escape), st.integers(1, 30))
-@pytest.mark.extended
+@pytest.mark.slow
 def test_truncate_shortens_only_text_that_is_too_wide(text, width):
     truncated = _output.truncate(text, width)
     assert display_width(truncated) <= width
@@ -100,7 +100,7 @@ def test_truncate_shortens_only_text_that_is_too_wide(text, width):
         assert truncated == text
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.text(max_size=40), st.text(max_size=40)), max_size=5), st.integers(1, 60))
 def test_table_never_exceeds_terminal_width(values, width):
     with mock.patch.object(_output, "terminal_width", return_value=width):

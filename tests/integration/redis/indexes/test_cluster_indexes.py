@@ -17,7 +17,7 @@ from tests.support.redis_servers import RedisCluster
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 
 class ClientDied(BaseException):

@@ -95,7 +95,7 @@ def test_ordinary_run_does_not_read_its_entries(primary, connect):
     assert "hget" not in commands
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "metadata",
     [

@@ -26,7 +26,7 @@ from tests.support.redis_data import (
     update,
 )
 
-pytestmark = [pytest.mark.extended, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 ODD_NAME = 'a*[b] {c}: 100% "é"'
 INDEXES = ("all", "code", "failed", "lost", "paused", "overdue", "due", "requested", "expires", "running", "abandoned")

@@ -83,7 +83,7 @@ def test_operation_is_one_command_unless_it_must_discover_keys(server, connect):
             assert sent == [b"EVALSHA"] * expected, name
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_flushed_script_is_sent_again(server, store):
     for name, operation in every_operation(store).items():
         server.client().script_flush()
@@ -94,7 +94,7 @@ def test_flushed_script_is_sent_again(server, store):
             assert store.finish("flushed", run.slot, run.token, "success")
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timing
 def test_calls_to_a_frozen_server_time_out(server, store, connect):
     run = win(store, due(store), lease=1)
@@ -160,7 +160,7 @@ def test_killed_idle_connection_is_replaced(server, store):
         assert claim(store, run.slot).outcome == "running"
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_connection_closed_by_the_idle_timeout_is_replaced(server, store):
     run = win(store, due(store))
     admin = server.client()
@@ -183,7 +183,7 @@ def run_job_in_child(store, slot, job):
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_forked_child_uses_its_own_connections(store):
     run = win(store, due(store))
     jobs = {f"child-{number}" for number in range(10)}

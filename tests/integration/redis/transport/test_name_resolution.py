@@ -17,7 +17,7 @@ def named_store(primary, resolver, connect):
     return connect(f"redis://db.test:{primary.port}")
 
 
-@pytest.fixture(params=["standalone", "sentinel", pytest.param("cluster", marks=pytest.mark.long)])
+@pytest.fixture(params=["standalone", "sentinel", pytest.param("cluster", marks=pytest.mark.release)])
 def named_url(request, primary):
     if request.param == "cluster":
         cluster = request.getfixturevalue("cluster")
@@ -40,7 +40,7 @@ def test_slow_lookup_times_out_and_its_result_serves_the_retry(named_store, reso
     assert resolver.lookups == 1
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.timing
 def test_reconnects_while_the_name_servers_are_silent(named_url, resolver, connect):
     store = connect(named_url)

@@ -41,7 +41,7 @@ def test_claim_with_a_lost_reply_wins_the_same_attempt_again(proxy, proxied, sto
     assert claim(proxied, slot, token="first").outcome == "running"
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize("direction_name", ["requests", "answers"])
 def test_connection_cut_within_a_claim_leaves_one_attempt(proxy, proxied, store, direction_name):
     direction = getattr(proxy, direction_name)

@@ -39,7 +39,8 @@ def fail_over(primary, monitor, cause):
 
 
 @pytest.mark.parametrize(
-    "cause", ["planned", pytest.param("frozen", marks=pytest.mark.long), pytest.param("killed", marks=pytest.mark.long)]
+    "cause",
+    ["planned", pytest.param("frozen", marks=pytest.mark.release), pytest.param("killed", marks=pytest.mark.release)],
 )
 def test_idle_connection_switches_to_the_new_primary(cause, connect):
     with RedisServer({"appendonly": "yes"}) as primary, replica_of(primary) as replica, sentinel(primary) as monitor:
@@ -52,7 +53,7 @@ def test_idle_connection_switches_to_the_new_primary(cause, connect):
         assert store.heartbeat("job", run.slot, run.token, 30)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(("wait_replicas", "min_replicas"), [(0, 1), (1, 0)])
 def test_client_isolated_with_the_old_primary_cannot_win(primary, connect, wait_replicas, min_replicas):
     with replica_of(primary) as replica, sentinel(primary) as monitor, Proxy(("127.0.0.1", monitor.port)) as proxy:
@@ -99,7 +100,7 @@ def test_unknown_master_and_unreachable_sentinels_are_transient_errors(server, c
     assert_transient(connect(sentinel_url(free_port(), free_port())).ping, "is unavailable")
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timing
 def test_frozen_sentinel_is_skipped_and_then_tried_last(primary, connect):
     with sentinel(primary) as frozen, sentinel(primary) as healthy:

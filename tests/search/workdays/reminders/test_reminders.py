@@ -7,14 +7,15 @@ from tests.search.workdays.runner import assert_days_pass
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(backend=["sqlite"])
-@pytest.mark.parametrize(("backend", "seed"), [("sqlite", 6_000), ("redis", 6_001)])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("backend", "seed"), [("sqlite", 6_000), pytest.param("redis", 6_001, marks=pytest.mark.release)]
+)
 def test_reminders_go_out_once(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [

@@ -292,7 +292,7 @@ def test_failure_on_a_memory_store_advises_the_python_api(scheduler, inbox):
     assert "`" not in inbox.texts[0]
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("later_jobs", "next_try_min", "restarts"), [(1, 1, False), (1, 1, True), (1, 600, False), (MAX_JOBS, 1, False)]
 )
@@ -438,7 +438,7 @@ def test_instance_reports_a_store_error_even_if_it_is_not_logged(inbox, monkeypa
     assert "The server said no." in inbox.texts[0]
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.parametrize(("stop_timeout", "send_s", "is_sent"), [(30, 3, True), (0, 30, False)])
 def test_stop_waits_for_a_slow_alert_or_warns(scheduler, inbox, caplog, stop_timeout, send_s, is_sent):
     has_ended, sent = threading.Event(), []

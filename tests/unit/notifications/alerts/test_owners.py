@@ -16,7 +16,7 @@ from leaselib._util.clock import to_ms
 from tests.support.waiting import until
 from tests.unit.notifications.alerts.alerts import look_for_unsent_alerts, report_presence
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 
 class Team:

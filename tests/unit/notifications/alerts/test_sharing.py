@@ -21,7 +21,7 @@ from tests.support.runtime import WAIT_S, started
 from tests.support.waiting import until
 from tests.unit.notifications.alerts.alerts import look_for_unsent_alerts
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
 

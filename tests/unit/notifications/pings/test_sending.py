@@ -464,7 +464,7 @@ def test_sending_imports_nothing_and_creates_no_ssl_context(monitor):
     run_program(IMPORT_CHECK_PROGRAM, monitor)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 def test_forked_child_sends_only_its_own_pings(monitor):

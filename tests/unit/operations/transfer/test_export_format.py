@@ -97,7 +97,7 @@ def containers(value):
             yield from containers(item)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @seed(1)
 @given(jobs | st.builds(HandlerItem, names, pauses))
 def test_item_survives_a_round_trip(item):
@@ -107,7 +107,7 @@ def test_item_survives_a_round_trip(item):
     assert decode_line(line) == item
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 @seed(2)
 @given(jobs, values, st.data())
 def test_any_changed_value_is_refused_or_can_be_written_again(job, value, data):

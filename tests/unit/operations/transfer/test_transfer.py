@@ -61,9 +61,18 @@ def fill(store, past_ms):
     store.send_request(UpdateJobMetadata.of("dropped", {"removed": past_ms, "expires": FUTURE.slot_ms}))
 
 
-@pytest.fixture(
-    params=[pytest.param(name, marks=[pytest.mark.system] * STORES[name].server) for name in DEFAULT_STORES]
-)
+def targets(others=None):
+    """Return the stores to move to. All but SQLite get the marker `others`."""
+    cases = []
+    for name in DEFAULT_STORES:
+        marks = [pytest.mark.system] if STORES[name].server else []
+        if others and name != "sqlite":
+            marks.append(others)
+        cases.append(pytest.param(name, marks=marks))
+    return cases
+
+
+@pytest.fixture(params=targets())
 def target(request, tmp_path):
     if request.param not in chosen_stores(request.config.getoption("--stores")):
         pytest.skip("This store is not selected.")
@@ -72,8 +81,8 @@ def target(request, tmp_path):
         yield under_test.connect("target")
 
 
-@pytest.mark.extended
-@pytest.mark.long_except(target=["sqlite"])
+@pytest.mark.slow
+@pytest.mark.parametrize("target", targets(others=pytest.mark.release), indirect=True)
 def test_jobs_continue_in_the_other_store(store, target):
     past_ms = (to_ms(min(store.now(), target.now())) // HOUR_MS - 1) * HOUR_MS
     fill(store, past_ms)
@@ -125,7 +134,7 @@ def take_over(store, job, max_attempts):
     return response.outcome, response.run.reason if response.outcome == "won" else None, response.run.checkpoint
 
 
-@pytest.mark.extended_except(target=["sqlite"])
+@pytest.mark.parametrize("target", targets(others=pytest.mark.slow), indirect=True)
 def test_max_attempts_applies_as_in_the_old_store(target):
     old = MemoryStore()
     histories = [endings for count in (1, 2, 3) for endings in product(("crash", "hand-over"), repeat=count)]
@@ -152,7 +161,7 @@ class FailingStore(MemoryStore):
         return responses + [StoreError("The connection was lost.")] * (len(requests) - allowed)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_import_can_be_resumed_after_each_request(old, new, clock):
     fill(old, to_ms(old.now()) - HOUR_MS)
     end_attempts(old, "crashed", ["crash"] * 3)
