@@ -36,6 +36,7 @@ html_search_scorer = str(MANUAL / "site" / "scorer.js")
 INCLUDED_FILES = {
     "site/benchmarks": REPOSITORY / "benchmarks" / "README.md",
     "site/changelog": REPOSITORY / "CHANGELOG.md",
+    "site/tests": REPOSITORY / "tests" / "README.md",
 }
 PLACEHOLDERS = {file: MANUAL / f"{page}.md" for page, file in INCLUDED_FILES.items()}
 

@@ -36,7 +36,9 @@ SEARCHES = {
     "deployment": ["liveness probe", "helm", "sidecar", "serverless", "rollout"],
     "troubleshooting": ["OOMKilled", "CrashLoopBackOff", "poison pill"],
     "configuration": ["middleware", "worker concurrency"],
-    "stores": ["autoscaling"],
+    "stores": ["autoscaling", "throughput", "connection pool"],
+    "retries": ["retry policy", "exponential backoff"],
+    "monitoring": ["alerting"],
 }
 """What users of Celery, Sidekiq and Kubernetes type, by the page that answers it."""
 
@@ -59,6 +61,12 @@ def test_example_pages_show_the_projects_files(site, page):
         page.goto((site / "examples" / name / "README.html").as_uri())
         for file in (jobs_file, "Procfile", "requirements.txt"):
             assert pages.read(f"examples/{name}/{file}") in page.locator("pre").all_text_contents()
+
+
+def test_limits_link_to_what_is_tested(site, page):
+    page.goto((site / "limits.html").as_uri())
+    page.get_by_role("link", name="tested", exact=True).click()
+    assert page.locator(":target > h2").inner_text().startswith("What is tested")
 
 
 def test_tables_are_stacked_only_on_a_phone(site, page):

@@ -252,4 +252,4 @@ def test_release_0_7_cuts_off_the_job(tmp_path, release_0_7, name, event, in_req
 
 
 def test_every_server_in_the_manual_is_covered():
-    assert {"gunicorn"} < set(pages.table("servers.md", "Server")) <= {host.row for host in HOSTS.values()}
+    assert {"gunicorn"} < set(pages.table("deployment.md", "Server")) <= {host.row for host in HOSTS.values()}

@@ -1,0 +1,65 @@
+"""The loop that converts APScheduler's stored jobs keeps their times, arguments and pauses."""
+
+from datetime import datetime, timezone
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from leaselib import ConfigurationError, Scheduler
+from tests.docs import pages
+
+background = pytest.importorskip("apscheduler.schedulers.background")
+
+PARIS = ZoneInfo("Europe/Paris")
+START = datetime(2100, 1, 4, 9, 7, tzinfo=timezone.utc)
+
+
+def remind(user, text="Tea"):
+    """Stand for the function of a stored job."""
+
+
+@pytest.fixture
+def old():
+    scheduler = background.BackgroundScheduler(timezone=PARIS)
+    yield scheduler
+    scheduler.shutdown()
+
+
+@pytest.fixture
+def convert(old, load_example):
+    def convert():
+        scheduler = Scheduler("memory://")
+        load_example(pages.example("migrating.md", "def convert"))["convert"](old, scheduler)
+        return scheduler.get_job("remind:42")
+
+    return convert
+
+
+@pytest.mark.parametrize(
+    "trigger",
+    [
+        {"trigger": "date", "run_date": START},
+        {"trigger": "interval", "hours": 5, "start_date": START},
+        {"trigger": "cron", "hour": 6, "day_of_week": "tue-fri", "start_date": START},
+        {"trigger": "cron", "week": 3, "start_date": START},
+        {"trigger": "cron", "day": "last", "minute": "*/20", "start_date": START},
+    ],
+    ids=["date", "interval", "weekdays", "week", "last day"],
+)
+def test_converted_job_runs_at_the_same_time(old, convert, trigger):
+    old.add_job(remind, id="remind:42", args=[42], kwargs={"text": "Coffee"}, **trigger)
+    job = convert()
+    assert (job.handler, job.kwargs) == ("remind", {"user": 42, "text": "Coffee"})
+    assert job.next_run_time == old.get_job("remind:42").next_run_time
+
+
+def test_paused_job_stays_paused(old, convert):
+    old.add_job(remind, "interval", id="remind:42", args=[42], hours=1, next_run_time=None)
+    assert convert().paused
+
+
+@pytest.mark.parametrize(("user", "weekday"), [(42, 0), (START, "mon")], ids=["numbered weekday", "not JSON"])
+def test_job_that_cannot_be_converted_raises(old, convert, user, weekday):
+    old.add_job(remind, "cron", id="remind:42", args=[user], day_of_week=weekday)
+    with pytest.raises(ConfigurationError):
+        convert()
