@@ -8,6 +8,7 @@ from leaselib._housekeeping.overdue import MAX_SCAN_MS, find_blocked, find_overd
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
+from leaselib._util.patience import Patience
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
@@ -44,7 +45,8 @@ class OverdueScans:
             return not self._is_stopping() and clock.SYSTEM.boot_ms() < deadline_ms
 
         try:
-            with self._store.temporary_connections():  # Reconnecting between the two could exceed a connection limit.
+            # Reconnecting between the two could exceed a connection limit.
+            with self._store.temporary_connections(), Patience():
                 for event, find in (("blocked", find_blocked), ("overdue", find_overdue)):
                     for job, slot_ms, explanation, handler in find(self._store, should_continue):
                         with self._group.lock:

@@ -16,7 +16,6 @@ class RuntimeSettings(NotificationSettings):
         timing: The core's intervals and timeouts.
         worker_idle_s: Idle time after which a worker thread exits.
         error_pause_s: Pause after an internal error, which prevents a busy loop.
-        shard_lookup_s: Timeout for finding the shards of new jobs.
         stall_ms: Delay of a scheduler thread or a claimed attempt after which `health()` reports a stall.
         health_lock_s: Time that `health()` waits for the engine lock before it reports a stall.
         run_now_ms: Longest wait of `run_now()` for its claim. Store timeouts normally end the wait sooner.
@@ -29,7 +28,6 @@ class RuntimeSettings(NotificationSettings):
     timing: Timing = field(default_factory=Timing)
     worker_idle_s: float = 60.0
     error_pause_s: float = 0.1
-    shard_lookup_s: float = 5.0
     stall_ms: int = 10_000
     health_lock_s: float = 2.0
     run_now_ms: int = 30_000

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from leaselib._core import CodeJob, StoreHealth
+from leaselib._model.time_limits import REQUEST_TIMEOUT_S
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 from leaselib._util import clock
+from leaselib._util.patience import Patience
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
@@ -83,8 +85,8 @@ class ShardLookup:
 
     def _assign_all(self) -> None:
         names = list(self.unassigned)
-        with self._group.unlocked:
-            shard_names = self._store.shards(names, self._group.settings.shard_lookup_s)
+        with self._group.unlocked, Patience():
+            shard_names = self._store.shards(names, REQUEST_TIMEOUT_S)
         for name, shard_name in zip(names, shard_names, strict=True):
             if name not in self.unassigned:  # It was removed during the lookup.
                 continue

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from leaselib._model.requests import AnyRequest, RawResponse
 from leaselib._util import clock
+from leaselib._util.patience import current_patience
 from leaselib.errors import StoreError
 
 _MAX_TIMEOUT_S = 1e6  # Longer timeouts overflow some system calls.
@@ -37,12 +38,31 @@ class Connection(Protocol):
 
 
 class Deadline:
-    """A time limit on the monotonic clock, shared by all steps of an operation."""
+    """A time limit on the monotonic clock, shared by all steps of an operation.
 
-    def __init__(self, seconds: float) -> None:
+    Within a `Patience` block, it does not count the waits for replies that have arrived, unless it `is_fixed`.
+    """
+
+    def __init__(self, seconds: float, *, is_fixed: bool = False) -> None:
         self.seconds = min(seconds, _MAX_TIMEOUT_S)
         self._end_ns = clock.SYSTEM.boot_ns() + int(self.seconds * 1e9)
+        self._patience = None if is_fixed else current_patience()
+        self._answered_before_ns = 0 if self._patience is None else self._patience.answered_ns
+
+    @property
+    def is_patient(self) -> bool:
+        """Whether a reply that arrives in time leaves the later steps as much time as they had before."""
+        return self._patience is not None
 
     def left(self) -> float:
         """Return the remaining seconds. The result is always positive, so a response that has arrived can be read."""
-        return max(_MIN_WAIT_S, (self._end_ns - clock.SYSTEM.boot_ns()) / 1e9)
+        end_ns: float = self._end_ns
+        patience = self._patience
+        if patience is not None:
+            end_ns = min(end_ns + patience.answered_ns - self._answered_before_ns, patience.end_ns)
+        return max(_MIN_WAIT_S, (end_ns - clock.SYSTEM.boot_ns()) / 1e9)
+
+    def brief(self, seconds: float) -> Deadline:
+        """Return a deadline for a step that must not wait long for a frozen server, but must outlast a slow one."""
+        slowest_reply_s = 0 if self._patience is None else self._patience.slowest_ns / 1e9
+        return Deadline(min(max(seconds, 2 * slowest_reply_s), self.left()))

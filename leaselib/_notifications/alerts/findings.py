@@ -7,11 +7,12 @@ from typing import NamedTuple
 
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
+from leaselib._model.time_limits import REQUEST_TIMEOUT_S
 from leaselib._model.views import Run
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
-from leaselib._notifications.alerts.ledger import MAX_JOBS, TIMEOUT_S, Alert
+from leaselib._notifications.alerts.ledger import MAX_JOBS, Alert
 from leaselib._operations.storage import walk_index
 from leaselib.errors import StoreError
 from leaselib.stores import Store
@@ -51,11 +52,11 @@ def examine(store: Store, alert: Alert) -> Findings:
 
 
 def _examine_jobs(store: Store, alert: Alert, jobs: list[str]) -> Findings:
-    hung = {job for job, _ in read_fleet(store, None, TIMEOUT_S).hung_calls()}
+    hung = {job for job, _ in read_fleet(store, None, REQUEST_TIMEOUT_S).hung_calls()}
     affected = []
     needs_rerun = False
     hung_instances: set[str] = set()
-    for view in overview(store, jobs, timeout=TIMEOUT_S):
+    for view in overview(store, jobs, timeout=REQUEST_TIMEOUT_S):
         if view.error:  # Nothing is known about a job that cannot be read.
             affected.append(view)
             needs_rerun = True
@@ -79,16 +80,16 @@ def _read_other_failure(store: Store, alert: Alert, affected: list[JobView]) -> 
     if any(view.name == alert.jobs[-1] for view in candidates):
         return None
     for view in reversed(candidates):
-        run = store.get(view.name, view.failures[0], timeout=TIMEOUT_S) if view.failures else None
+        run = store.get(view.name, view.failures[0], timeout=REQUEST_TIMEOUT_S) if view.failures else None
         if run is not None and run.status == "failed":
             return run
     return None
 
 
 def _failed_jobs_of_handler(store: Store, handler: str) -> list[str]:
-    members = islice(walk_index(store, FindJobs("failed"), TIMEOUT_S), MAX_SEARCHED_JOBS)
+    members = islice(walk_index(store, FindJobs("failed"), REQUEST_TIMEOUT_S), MAX_SEARCHED_JOBS)
     jobs = []
-    for name, state in store.job_states([member.job for member in members], 0, TIMEOUT_S).items():
+    for name, state in store.job_states([member.job for member in members], 0, REQUEST_TIMEOUT_S).items():
         if isinstance(state, JobState) and state.facts.handler == handler:
             jobs.append(name)
     return jobs[:MAX_JOBS]

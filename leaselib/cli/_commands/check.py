@@ -24,7 +24,8 @@ from collections.abc import Sequence
 from contextlib import closing, nullcontext
 from pathlib import Path
 
-from leaselib._config.options import DEFAULT_LEASE_S, HEARTBEATS_PER_LEASE
+from leaselib._config.options import DEFAULT_LEASE_S
+from leaselib._model.time_limits import HEARTBEATS_PER_LEASE
 from leaselib._monitoring.display import (
     FINDING_LABELS,
     pluralize,

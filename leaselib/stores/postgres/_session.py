@@ -17,6 +17,8 @@ from typing import Any
 from psycopg import OperationalError, pq
 from psycopg.conninfo import make_conninfo
 
+from leaselib._util import clock
+from leaselib._util.patience import note_reply
 from leaselib.stores import _tcp
 from leaselib.stores._connection import Deadline
 from leaselib.stores.postgres._errors import connect_error, server_error
@@ -84,11 +86,13 @@ class Session:
         unknown, and the caller must close the session.
         """
         self._notice_sources.clear()
+        sent_ns = clock.SYSTEM.boot_ns()
         self._set_reset_on_close(enabled=True)
         self._pgconn.send_query((self._set_role_sql + sql).encode())
         while self._pgconn.flush():
             self._receive(EVENT_READ | EVENT_WRITE, deadline)
         result = self._read_results(deadline)[-1]
+        note_reply(sent_ns)
         self._set_reset_on_close(enabled=False)  # The server logs every reset.
 
         if _STANDBY_WAIT_FUNCTION in self._notice_sources:
@@ -107,10 +111,13 @@ class Session:
             if self._pgconn.status == pq.ConnStatus.BAD:
                 raise connect_error(_decode(self._pgconn.error_message))
             events = EVENT_READ if state == pq.PollingStatus.READING else EVENT_WRITE
+            waiting_since_ns = clock.SYSTEM.boot_ns()
             if not self._wait_for_socket(events, deadline.left()):
                 self._set_reset_on_close(enabled=True)
                 raise OperationalError(f"Could not connect within {deadline.seconds:.3g} s")
             state = self._pgconn.connect_poll()
+            if state != pq.PollingStatus.FAILED:
+                note_reply(waiting_since_ns)
 
     def _read_results(self, deadline: Deadline) -> list[pq.abc.PGresult]:
         results: list[pq.abc.PGresult] = []

@@ -21,9 +21,10 @@ RETRY_DELAY_S = 1.0
 
 def migrate(session: Session, schema: str, deadline: Deadline, *, needs_confirmation: bool = False) -> None:
     """Apply the missing migrations. Retry after a lock conflict while the deadline allows a full attempt."""
+    retry_deadline = Deadline(deadline.left(), is_fixed=True)  # The report of a lock conflict is a reply too.
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_exception(_is_lock_conflict),
-        stop=lambda _: deadline.left() < RETRY_DELAY_S + _schema.MIGRATION_LOCK_TIMEOUT_S,
+        stop=lambda _: retry_deadline.left() < RETRY_DELAY_S + _schema.MIGRATION_LOCK_TIMEOUT_S,
         wait=tenacity.wait_fixed(RETRY_DELAY_S),
         sleep=clock.sleep,
         reraise=True,

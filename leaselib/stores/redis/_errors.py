@@ -139,6 +139,11 @@ def scheme_of(*, tls: bool, sharded: bool) -> str:
     return f"{protocol}+cluster://" if sharded else f"{protocol}://"
 
 
+def is_connection_failure(reply: object) -> bool:
+    """Return whether a command has got no reply from the server, not even an error."""
+    return isinstance(reply, Exception) and not isinstance(reply, redis.ResponseError)
+
+
 def is_unsupported(reply: object) -> bool:
     """Return whether a server's reply says that it does not offer the command to any user."""
     return isinstance(reply, redis.ResponseError) and bool(re.search(UNSUPPORTED_COMMAND, str(reply), re.IGNORECASE))

@@ -102,7 +102,7 @@ def test_failure_of_the_store_is_not_blamed_on_the_job_that_was_being_read(gatew
         "job_state": lambda: store.job_states(["job"], 1),
         "preview_claim": lambda: store.send_request(requests.PreviewClaims((("job", claim.slot_ms),))),
         "is_listed": lambda: store.send_request(requests.ListJobs()),
-        "inspect_job": lambda: find(store, "abandoned"),
+        "inspect_job": lambda: find(store, "running"),
         "scan_job": lambda: scan(store, "job"),
         "reindex_job": store.reindex,
     }

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from leaselib._model.time_limits import BRIEF_TIMEOUT_S
 from leaselib._util import randomness
 from leaselib._util.batching import batched
 from leaselib.errors import StoreError
@@ -24,8 +25,6 @@ from leaselib.stores.redis._indexes.suspects import Suspects
 
 JOBS_PER_CHECK = 1000
 """How many jobs are reindexed at a time, so that a migration makes progress even if its request times out."""
-MAX_INSPECTION_S = 2.0
-"""How long a frozen cluster node can delay a search."""
 
 _MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}  # It stays listed, so that an operator can find it.
 
@@ -72,7 +71,7 @@ class EntryChecker:
         """Record the entries that each of these jobs should have, or that it is unavailable."""
         deadline = self._deadline
         if self._sharded:  # A frozen node must leave time to answer from the others.
-            deadline = Deadline(min(deadline.left() / 2, MAX_INSPECTION_S))
+            deadline = deadline.brief(min(deadline.left() / 2, 2 * BRIEF_TIMEOUT_S))
         for job, result in zip(indexed, inspect_jobs(self._executor, indexed, deadline), strict=True):
             if not isinstance(result, StoreError):
                 self._findings.expected[job] = result

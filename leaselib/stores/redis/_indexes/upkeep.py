@@ -22,6 +22,7 @@ from typing import Any
 from leaselib._model import requests
 from leaselib._model.records import ClaimRequest, ClaimResponse
 from leaselib._model.requests import AnyRequest
+from leaselib._model.time_limits import BRIEF_TIMEOUT_S
 from leaselib._util import clock, randomness
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
@@ -50,7 +51,7 @@ def has_lease_requests(batch: Sequence[AnyRequest]) -> bool:
 
 def brief_deadline(deadline: Deadline) -> Deadline:
     """Return the deadline for a step that must not delay the rest of its batch."""
-    return Deadline(min(1.0, deadline.left() / 4))
+    return deadline.brief(min(BRIEF_TIMEOUT_S, deadline.left() / 4))
 
 
 class ChangedJobs:

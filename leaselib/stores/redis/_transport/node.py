@@ -20,6 +20,7 @@ from redis.retry import Retry
 from leaselib._hosts.internals import best_effort
 from leaselib._hosts.stack import loaded_module
 from leaselib._util import clock
+from leaselib._util.patience import note_reply
 from leaselib.errors import ConfigurationError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._config import Address, Mode, RedisConfig
@@ -79,6 +80,7 @@ class NodeConnection:
     def read_reply(self, deadline: Deadline) -> Any:
         """Read the next reply. An error reply is returned, whereas a connection failure is raised."""
         self._limit_wait(deadline)
+        waiting_since_ns = clock.SYSTEM.boot_ns()
         try:
             reply = self._driver.read_response()
         except redis.ResponseError as error:
@@ -89,6 +91,7 @@ class NodeConnection:
                 raise redis.ConnectionError("the connection was lost while in use") from error
             raise
         self._has_replied = True
+        note_reply(waiting_since_ns)
         return reply
 
     def call(self, *arguments: str | bytes | int, deadline: Deadline) -> Any:
@@ -203,13 +206,16 @@ def _accepts_open_socket() -> bool:
 
 def _handshake(driver: Any, options: Mapping[str, Any], deadline: Deadline) -> None:
     """Let the driver set up TLS, authenticate and select the database."""
-    driver.socket_timeout = min(deadline.left() / 2, options.get("socket_timeout", math.inf))
+    step_s = deadline.left() if deadline.is_patient else deadline.left() / 2  # The command needs time too.
+    driver.socket_timeout = min(step_s, options.get("socket_timeout", math.inf))
     driver.socket_connect_timeout = connect_timeout_s(options, deadline)
     # Skip CLIENT SETINFO, which costs round trips and needs another permission.
     driver.lib_name = None
     driver.lib_version = None
     driver.driver_info = None
+    waiting_since_ns = clock.SYSTEM.boot_ns()
     driver.connect()
+    note_reply(waiting_since_ns)
 
 
 def _typed_redirect(error: redis.ResponseError) -> Any:

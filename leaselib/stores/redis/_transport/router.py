@@ -81,9 +81,9 @@ class Router:
 
     def _retry_during_migration(self, commands: list[Command], wait_s: float, deadline: Deadline) -> None:
         """Resend commands that got TRYAGAIN, because only some of their keys are on a node whose slot is moving."""
-        patience = Deadline(wait_s)
+        retry_deadline = Deadline(wait_s, is_fixed=True)
         delay_s = _FIRST_RETRY_DELAY_S
-        while commands and delay_s < patience.left():
+        while commands and delay_s < retry_deadline.left():
             clock.sleep(delay_s)
             delay_s = min(2 * delay_s, _MAX_RETRY_DELAY_S)
             try:

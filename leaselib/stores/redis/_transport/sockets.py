@@ -9,6 +9,8 @@ from typing import Any
 
 import redis
 
+from leaselib._util import clock
+from leaselib._util.patience import note_reply
 from leaselib.stores import _tcp
 from leaselib.stores._connection import Deadline
 from leaselib.stores._resolver import Resolver
@@ -55,7 +57,9 @@ def _connect(target: _Target, options: Mapping[str, Any], deadline: Deadline) ->
         if options.get("socket_keepalive", True):
             _tcp.enable_keepalive(sock)
         sock.settimeout(connect_timeout_s(options, deadline))
+        waiting_since_ns = clock.SYSTEM.boot_ns()
         sock.connect(socket_address)
+        note_reply(waiting_since_ns)
     except BaseException:
         sock.close()
         raise

@@ -1,0 +1,46 @@
+"""Every time limit on a request to the store. Each follows from the job's lease or from `DEFAULT_TIMEOUT_S`.
+
+An application's call, such as `put_job`, has a limit for the whole request, because somebody is waiting for it. The
+limit of an instance's own request is for *silence*: the wait for a reply does not count once the reply has arrived. A
+handshake or a search with several round trips therefore works on a slow store, and an outage is noticed just as soon
+as on a quick one. `_util.patience` implements that.
+
+| request | limit | by default | applies to |
+| --- | --- | --- | --- |
+| an application's call or a command | its `timeout`, or `DEFAULT_TIMEOUT_S` | 10 s | the request |
+| a read for a page of the dashboard | `REQUEST_TIMEOUT_S` | 5 s | the request |
+| a heartbeat, and a probe that it waits for | `beat_timeout_ms` | 5 s | silence |
+| a claim, an outcome or a poll | `call_timeout_ms` | 10 s | silence |
+| a read for a handler | `call_timeout_ms` or `DEFAULT_TIMEOUT_S` | 10 s | silence |
+| the scan for overdue jobs | `DEFAULT_TIMEOUT_S` | 10 s | silence |
+| any other request of an instance, as for an alert | `REQUEST_TIMEOUT_S` | 5 s | silence |
+| an optional step of a request | `BRIEF_TIMEOUT_S`, or twice that | 1 or 2 s | see `Deadline.brief` |
+
+A batch has the shortest limit of its requests. If it starts or renews a lease, it also ends after `SLOW_BATCH_FACTOR`
+times that limit in all, because the lease runs meanwhile.
+
+Do not raise a limit to suit a slow store. After a failover, a connection stays silent until its limit ends, so a longer
+one costs leases, and outcomes at a shutdown.
+"""
+
+from __future__ import annotations
+
+DEFAULT_TIMEOUT_S = 10.0
+REQUEST_TIMEOUT_S = DEFAULT_TIMEOUT_S / 2
+BRIEF_TIMEOUT_S = DEFAULT_TIMEOUT_S / 10
+
+HEARTBEATS_PER_LEASE = 6
+SLOW_BATCH_FACTOR = 2
+"""Two call timeouts are two thirds of a lease, so a claim that wins is answered before its attempt must be given up."""
+
+_MIN_TIMEOUT_MS = 50
+
+
+def call_timeout_ms(lease_ms: int) -> int:
+    """Return the limit of a claim or an outcome. It leaves time for retries within one lease."""
+    return max(_MIN_TIMEOUT_MS, min(round(DEFAULT_TIMEOUT_S * 1000), lease_ms // 3))
+
+
+def beat_timeout_ms(lease_ms: int, heartbeat_ms: int) -> int:
+    """Return the limit of a heartbeat. One that gets no reply does not delay the next."""
+    return max(_MIN_TIMEOUT_MS, min(heartbeat_ms, lease_ms // HEARTBEATS_PER_LEASE))

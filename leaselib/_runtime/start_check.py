@@ -1,0 +1,68 @@
+"""The thread that warns about a store which responds normally, but would lose jobs."""
+
+from __future__ import annotations
+
+from leaselib._model.time_limits import REQUEST_TIMEOUT_S
+from leaselib._runtime.thread_group import Alarm, ThreadGroup
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+from leaselib._util.patience import Patience
+from leaselib.errors import StoreError
+from leaselib.stores import Store
+
+_log = get_logger("leaselib.store")
+
+
+class StartCheck:
+    """Checks the store once, beside the claims. A check that fails is repeated. Callers hold the engine lock."""
+
+    def __init__(self, store: Store, group: ThreadGroup) -> None:
+        self._store = store
+        self._group = group
+        self._alarm = Alarm(group)
+        self._is_wanted = store._has_start_check
+        self._has_thread = False
+        self._retry_delay_ms = group.settings.timing.request_timeout_ms
+        self._reported: set[str] = set()
+
+    def start(self) -> None:
+        """Start the thread unless that has been done. If no thread is available, a later call tries again."""
+        if self._is_wanted and not self._has_thread:
+            try:
+                self._group.spawn("check", self._run)
+            except RuntimeError:
+                return
+            self._has_thread = True
+
+    def close(self) -> None:
+        """Repeat the check no more."""
+        self._is_wanted = False
+        self._alarm.wake()
+
+    def _run(self) -> None:
+        while not self._check():
+            with self._group.lock:
+                retry_ms = clock.SYSTEM.boot_ms() + self._retry_delay_ms
+                self._retry_delay_ms *= 2  # A server that always fails the check then costs next to nothing.
+                while self._is_wanted and clock.SYSTEM.boot_ms() < retry_ms:
+                    self._alarm.sleep_until(retry_ms)
+                if not self._is_wanted:
+                    return
+
+    def _check(self) -> bool:
+        """Log the store's problems, without the lock. Return False if another try could find more."""
+        try:
+            with Patience():
+                for problem in self._store._check_at_start(REQUEST_TIMEOUT_S):
+                    if problem.what not in self._reported:
+                        self._reported.add(problem.what)
+                        _log.warning(
+                            "The store has a problem (%s: %s). %s", problem.what, problem.found, problem.advice
+                        )
+        except StoreError as error:  # The instance's own requests report an outage.
+            _log.info("Could not finish checking the server at the start: %s", error)
+            return not error.transient
+        except Exception:  # noqa: BLE001
+            with self._group.lock:
+                self._group.report_internal_error()
+        return True

@@ -1,0 +1,66 @@
+"""Lets the requests of an instance wait for a store that is slow, but keeps answering. See `_model.time_limits`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar, Token
+
+from leaselib._util import clock
+
+_current: ContextVar[Patience | None] = ContextVar("leaselib_patience", default=None)
+current_patience = _current.get
+
+
+class Patience:
+    """A `with` block in which the wait for a reply that arrives does not count against any `Deadline`.
+
+    It belongs to the calling thread rather than to a request, because the `Connection` protocol of custom stores passes
+    only a number of seconds.
+
+    Args:
+        total_s: The time after which all deadlines in the block pass nevertheless.
+
+    Attributes:
+        end_ns: When that is, on the boot clock.
+        answered_ns: The sum of the waits that have ended with a reply.
+        slowest_ns: The longest of them.
+    """
+
+    __slots__ = ("_token", "answered_ns", "end_ns", "slowest_ns")
+    _token: Token[Patience | None]
+
+    def __init__(self, total_s: float = math.inf) -> None:
+        self.end_ns = clock.SYSTEM.boot_ns() + total_s * 1e9
+        self.answered_ns = 0
+        self.slowest_ns = 0
+
+    def __enter__(self) -> None:
+        self._token = _current.set(self)
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        _current.reset(self._token)
+
+    def end_within(self, total_s: float) -> None:
+        """Shorten the total, from any thread. A wait that has already begun keeps its limit."""
+        self.end_ns = min(self.end_ns, clock.SYSTEM.boot_ns() + total_s * 1e9)
+
+
+@contextmanager
+def without_patience() -> Iterator[None]:
+    """Suspend the enclosing `Patience` block, in order to call the application's code."""
+    token = _current.set(None)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+def note_reply(waiting_since_ns: int) -> None:
+    """Record that the store has answered the calling thread."""
+    patience = _current.get()
+    if patience is not None:
+        waited_ns = clock.SYSTEM.boot_ns() - waiting_since_ns
+        patience.answered_ns += waited_ns
+        patience.slowest_ns = max(patience.slowest_ns, waited_ns)
