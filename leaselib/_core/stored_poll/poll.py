@@ -66,6 +66,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def start_round(self, late_ms: int, now_ms: int) -> None:
         self._started_late = late_ms > self._interval_ms
+        self._abandoned.discount(self._shard.health.main.overslept_ms(late_ms, now_ms))
         self._due.start_round(now_ms)
         # In this order, a job that was put after its handler was paused is never found without that pause.
         read_handler_pauses(self._instance)
@@ -86,6 +87,10 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def on_response(self, response: FoundJobs, sent_ms: int, now_ms: int) -> None:
         self.schedule_next(now_ms)
-        if self._started_late or now_ms - sent_ms > self._interval_ms:
-            return  # This process may have been suspended, with the runners on its machine. Let them renew first.
-        self._abandoned.load(response)
+        was_held_up = self._started_late or now_ms - sent_ms > self._interval_ms
+        if not was_held_up:
+            self._abandoned.load(response)
+            return
+        # Either the store is slow, or this process was suspended, perhaps with the runners on its machine.
+        heartbeat_ms = min(handler.options.heartbeat_ms for handler in self._instance.handlers.values())
+        self._abandoned.load_if_still_dead(response, heartbeat_ms, now_ms)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from leaselib._core.io.outbox import Query
 from leaselib._core.shard import InstanceState
 from leaselib._model.requests import FindJobs, FoundJobs
@@ -36,6 +38,8 @@ class AbandonedJobs:
     def __init__(self, instance: InstanceState) -> None:
         self._instance = instance
         self._offset = 0
+        self._suspects: set[str] = set()  # The jobs of the current page whose runners are given time to renew.
+        self._renewal_end_ms = 0
 
     def next_page(self) -> FindJobs:
         """Return the query whose response `load` expects."""
@@ -43,9 +47,33 @@ class AbandonedJobs:
 
     def load(self, page: FoundJobs) -> None:
         """Load the jobs of a page, so that their plans take the runs over."""
+        self._load_jobs(name for _, name in page.jobs)
+        self._turn_page(page)
+
+    def load_if_still_dead(self, page: FoundJobs, renewal_ms: int, now_ms: int) -> None:
+        """Load only the jobs that an earlier round has found too, and whose runners have had this long to renew."""
+        names = {name for _, name in page.jobs}
+        still_dead = self._suspects & names
+        if not names:
+            self._turn_page(page)
+        elif not still_dead:
+            self._suspects = names
+            self._renewal_end_ms = now_ms + renewal_ms
+        elif now_ms >= self._renewal_end_ms:
+            self._load_jobs(sorted(still_dead))
+            self._turn_page(page)
+
+    def discount(self, suspended_ms: int) -> None:
+        """Give the runners more time to renew, because they may have been suspended together with this process."""
+        self._renewal_end_ms += suspended_ms
+
+    def _turn_page(self, page: FoundJobs) -> None:
         is_last_page = len(page.jobs) != PAGE_SIZE
         self._offset = 0 if is_last_page else self._offset + PAGE_SIZE
-        for _, name in page.jobs:
+        self._suspects = set()
+
+    def _load_jobs(self, names: Iterable[str]) -> None:
+        for name in names:
             job = self._instance.find_job(name)
             if job is not None:
                 if job.stays_loaded:
