@@ -98,15 +98,16 @@ def test_failure_of_the_store_is_not_blamed_on_the_job_that_was_being_read(gatew
     claim = put_due_job(store, "job")
     store.send_requests([claim, requests.Release("job", claim.slot_ms, claim.token)])
     assert find(store, "abandoned") == ["job"]
-    calls = {
-        "job_state": lambda: store.job_states(["job"], 1),
-        "preview_claim": lambda: store.send_request(requests.PreviewClaims((("job", claim.slot_ms),))),
-        "is_listed": lambda: store.send_request(requests.ListJobs()),
-        "inspect_job": lambda: find(store, "running"),
-        "scan_job": lambda: scan(store, "job"),
-        "reindex_job": store.reindex,
-    }
-    for operation, call in calls.items():
+    calls = [
+        ("job_state", lambda: store.job_states(["job"], 1)),
+        ("preview_claim", lambda: store.send_request(requests.PreviewClaims((("job", claim.slot_ms),)))),
+        ("is_listed", lambda: store.send_request(requests.ListJobs())),
+        ("inspect_job", lambda: find(store.read_only(), "abandoned")),
+        ("scan_job", lambda: scan(store, "job")),
+        ("reindex_job", lambda: find(store, "abandoned")),
+        ("reindex_job", store.reindex),
+    ]
+    for operation, call in calls:
         gateway.refuse(BUSY, f'"{operation}"')
         assert_transient(call, "^redis://.* is unavailable")
         gateway.refuse(DENIED, f'"{operation}"')
