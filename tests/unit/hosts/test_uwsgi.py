@@ -40,6 +40,16 @@ def test_gevent_loop_is_reported(fake_host, caplog, options, is_reported):
 
 
 @pytest.mark.parametrize(
+    ("attributes", "is_reported"), [({"has_threads": 0}, True), ({"has_threads": 1}, False), ({}, False)], ids=str
+)
+def test_threads_that_are_turned_off_are_reported_as_an_error(fake_host, caplog, attributes, is_reported):
+    fake_host.load("uwsgi", worker_id=int, opt={}, **attributes)
+    assert starting.report_unsuitable_server() is is_reported
+    levels = [record.levelname for record in caplog.records if "enable-threads" in record.getMessage()]
+    assert levels == (["ERROR"] if is_reported else [])
+
+
+@pytest.mark.parametrize(
     ("has_hook", "has_decorator", "expected"),
     [(True, True, ["theirs", "ours"]), (False, False, ["ours"]), (False, True, ["decorated", "ours"])],
 )
