@@ -9,3 +9,7 @@ Both take these steps. The last two share one `caller_wait`.
 | Have a dead run continued or closed | `starting` | `dead_runs` |
 | Store a request, and wait for its run | `requesting` | |
 """
+
+from leaselib.errors import RunRefusedError
+
+__all__ = ["RunRefusedError"]  # The pickles of releases before 1.0 name this module.
