@@ -35,3 +35,14 @@ def get_logger(name: str) -> LibraryLogger:
     logger = logging.getLogger(name)
     _loggers.append(logger)
     return LibraryLogger(logger)
+
+
+def ignore_closed_streams() -> None:
+    """At exit, keep logging from printing a traceback for each record if a handler's stream is closed already.
+
+    pytest closes its replacement for stderr before schedulers stop. The other handlers still get every record.
+    """
+    for logger in (logging.getLogger(), logging.getLogger("leaselib"), *_loggers):
+        for handler in logger.handlers:
+            if getattr(getattr(handler, "stream", None), "closed", False):
+                logging.raiseExceptions = False
