@@ -29,6 +29,8 @@ _BACKGROUND = re.compile(
     r"(?!.*\bwait\b)"  # with no `wait` after it.
 )
 """Matches `backup &`, but neither `backup 2>&1` nor `backup & wait`."""
+_OPERATOR_AT_END = re.compile(r"(?:[<>]+&?|\|+|&&)(?=\s*$)")
+"""Matches the end of `backup >>` and of `backup |`."""
 _DATE_TEST = re.compile(
     r"(?:^|[;&])\s*"  # At the start of a command,
     r"(?:[\w/]*/)?(?:\[|test\s)"  # `[` or `test`, perhaps with a directory,
@@ -82,12 +84,22 @@ def command_warnings(job: JobLine, variables: Mapping[str, str]) -> Iterator[str
         yield "TZ applies only to the command. To set the schedule's time zone, use CRON_TZ."
     if os.name == "posix":
         env = environment(variables)
+        yield from _unfinished_command_warnings(command)
         yield from _background_warnings(command, variables.get("SHELL") or DEFAULT_SHELL)
         if job.user is None:
             yield from _user_column_warnings(command, env.get("PATH"))
         if not env.get("HOME") and _HOME_VARIABLE.search(command):
             yield "$HOME is empty, because neither the environment nor the password file has it. Set HOME in the file."
     yield from _typography_warnings(job.text)
+
+
+def _unfinished_command_warnings(command: str) -> Iterator[str]:
+    code = _LITERAL_TEXT.sub(lambda literal: "" if literal[0].startswith("#") else "_", command)
+    if operator := _OPERATOR_AT_END.search(code):
+        yield (
+            f"The command ends in {operator[0]}, so the shell will refuse it as a syntax error. Add the file or the "
+            "command that should follow, on the same line."
+        )
 
 
 def _background_warnings(command: str, shell: str) -> Iterator[str]:
