@@ -154,17 +154,17 @@ def test_each_event_has_its_logger_and_level(name, logger, level, listeners, rec
 
 
 @pytest.mark.parametrize(
-    "given",
+    ("given", "level"),
     [
-        event("interrupted", handed_over=True),
-        event("start", reason="takeover", attempt=2),
-        event("start", reason="hand-over", attempt=2),
+        (event("interrupted", handed_over=True), logging.INFO),
+        (event("start", reason="takeover", attempt=2), logging.WARNING),
+        (event("start", reason="hand-over", attempt=2), logging.INFO),
     ],
     ids=["released", "taken over", "handed over"],
 )
-def test_takeovers_and_hand_overs_are_logged_at_info(given, listeners, records):
+def test_takeover_is_a_warning_but_a_hand_over_is_not(given, level, listeners, records):
     emit(EventDelivery(listeners, MemoryStore()), given)
-    assert records[0].levelno == logging.INFO
+    assert records[0].levelno == level
 
 
 def test_new_schedule_is_not_logged_as_an_error(listeners, records):
@@ -285,7 +285,7 @@ def test_close_from_a_listener_does_not_deadlock(listeners):
     ("name", "reason", "error", "level", "wanted"),
     [
         ("start", "scheduled", None, logging.INFO, False),
-        ("start", "takeover", None, logging.INFO, True),
+        ("start", "takeover", None, logging.WARNING, True),
         ("start", "scheduled", None, logging.DEBUG, True),
         ("success", None, None, logging.WARNING, False),
         ("success", None, "raised after ctx.finish", logging.WARNING, True),
