@@ -4,17 +4,25 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Generator, Mapping
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import tenacity
 
+from leaselib._model.exception_text import describe_error
+from leaselib._util.formatting import escape, short_repr
+from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_int, duration_ms
 from leaselib.errors import Aborted, ConfigurationError
 
 _RetryStrategy = Callable[["tenacity.RetryCallState"], bool]
+_MAX_ERROR_LENGTH = 300
+
+_log = get_logger("leaselib.engine")
 
 
-def create_retrying(sleep: Callable[[float], None], options: Mapping[str, Any]) -> tenacity.Retrying:
+def create_retrying(job: str, sleep: Callable[[float], None], options: Mapping[str, Any]) -> tenacity.Retrying:
     """Return a loop that waits with `sleep` and never retries `Aborted`, or raise ConfigurationError."""
     if "sleep" in options:
         raise ConfigurationError("ctx.retrying() always sleeps with ctx.sleep(). Use wait= to set the delay.")
@@ -29,8 +37,27 @@ def create_retrying(sleep: Callable[[float], None], options: Mapping[str, Any]) 
         "retry": _unless_aborted(_retry_strategy(options.get("retry", Exception))),
         "stop": _stop_strategy(options.get("stop", 3)),
         "wait": _wait_strategy(options.get("wait", tenacity.wait_exponential(max=60))),
+        "before_sleep": partial(_log_failed_try, job, options.get("before_sleep")),
     }
     return _CheckedRetrying(sleep=sleep, **arguments)
+
+
+def _log_failed_try(
+    job: str, own_hook: Callable[[tenacity.RetryCallState], object] | None, state: tenacity.RetryCallState
+) -> None:
+    """Log a try that another follows, and call the application's `before_sleep`. The last try is the caller's."""
+    error = None if state.outcome is None else state.outcome.exception()
+    cause = "its result was not accepted" if error is None else escape(describe_error(error)[:_MAX_ERROR_LENGTH])
+    with suppress(Exception):  # A failing log handler must not fail the run.
+        _log.info(
+            "Try %d of a step in job %r failed, and the next follows in %g s: %s",
+            state.attempt_number,
+            job,
+            state.upcoming_sleep,
+            cause,
+        )
+    if own_hook is not None:
+        own_hook(state)
 
 
 def _is_strategy(value: object) -> bool:
@@ -45,7 +72,7 @@ def _retry_strategy(value: Any) -> Any:
     if not all(isinstance(item, type) and issubclass(item, BaseException) for item in classes):
         raise ConfigurationError(
             "retry must be an exception class, a tuple of them, or a strategy such as tenacity.retry_if_result(...), "
-            f"got {value!r:.100}. To set the number of tries, use stop=5."
+            f"got {short_repr(value)}. To set the number of tries, use stop=5."
         )
     return tenacity.retry_if_exception_type(classes)
 

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 from leaselib._config.callables import check_runnable, describe, refuse_method, takes
 from leaselib._hosts.isolation import call_and_pop_contexts, call_isolated
+from leaselib._util.formatting import short_repr
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
 from leaselib.events import EVENT_NAMES, Event, Listener
@@ -20,7 +21,7 @@ _log = get_logger("leaselib.scheduler")
 def check_event_name(name: str) -> None:
     """Raise ConfigurationError unless an event has this name."""
     if name not in EVENT_NAMES:
-        raise ConfigurationError(f"Unknown event {name!r:.100}. Choose from: {', '.join(EVENT_NAMES)}.")
+        raise ConfigurationError(f"Unknown event {short_repr(name)}. Choose from: {', '.join(EVENT_NAMES)}.")
 
 
 class Listeners:

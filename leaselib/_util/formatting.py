@@ -39,3 +39,11 @@ def format_duration(seconds: float) -> str:
     if seconds < 9.95:
         return f"{max(seconds, 0.0):.1f} s"
     return f"{int(seconds)} s"
+
+
+def short_repr(value: object) -> str:
+    """Format a rejected argument for an error message, in at most 100 characters."""
+    try:
+        return f"{value!r:.100}"
+    except ValueError:  # Python refuses to format an integer of thousands of digits, also inside a list.
+        return "a very large number"

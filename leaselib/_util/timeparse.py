@@ -11,6 +11,7 @@ import re
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from leaselib._util.formatting import short_repr
 from leaselib._util.parsing import ParseError, is_number, normalize, parse_duration
 from leaselib._util.validation import MAX_DURATION_MS, clean_text, explain
 from leaselib.errors import ConfigurationError
@@ -114,7 +115,7 @@ def to_datetime(what: str, value: object, now: datetime, *, upcoming: bool = Tru
     if not isinstance(value, datetime) or value.utcoffset() is None or value.year >= date.max.year:
         raise ConfigurationError(
             f"{what} must be an aware datetime before the year {date.max.year}, a timedelta, or text such as "
-            f"'2026-12-24 08:00Z', got {value!r:.100}."
+            f"'2026-12-24 08:00Z', got {short_repr(value)}."
         )
     return value
 

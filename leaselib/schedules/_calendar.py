@@ -13,6 +13,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any
 
+from leaselib._util.formatting import short_repr
 from leaselib._util.timeparse import WEEKDAYS
 from leaselib._util.validation import explain
 from leaselib.errors import ConfigurationError
@@ -73,6 +74,8 @@ def _format_value(name: str, value: Any) -> str:
     text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
     text = re.sub(" ?([-,/]) ?", r"\1", text)  # Remove the spaces around separators.
     text = _WEEKDAY_STEP.sub(_list_weekdays, text)  # Older instances read the stored text, and know no such steps.
+    if name == "weekday":  # Every day matches, whichever the week begins with.
+        text = ",".join("*" if item == "*/1" else item for item in text.split(","))
     if not re.fullmatch("[-a-z0-9*,/#]+", text):
         raise _field_error(name, value)
     return text
@@ -156,11 +159,7 @@ def _parse_weekdays(column: str) -> tuple[tuple[int, ...], tuple[NthWeekday, ...
 
 def _field_error(name: str, value: object, cause: str = "") -> ConfigurationError:
     advice = _weekday_advice(value) if name == "weekday" else _number_advice(name)
-    if isinstance(value, int) and value.bit_length() >= 64:
-        shown = "a very large number"
-    else:
-        shown = f"{value!r:.100}"
-    return ConfigurationError(f"{name}={shown} is invalid or ambiguous.{cause} {advice}")
+    return ConfigurationError(f"{name}={short_repr(value)} is invalid or ambiguous.{cause} {advice}")
 
 
 def _weekday_advice(value: object) -> str:

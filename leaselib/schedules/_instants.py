@@ -6,6 +6,7 @@ from datetime import date, datetime, time, timezone, tzinfo
 from typing import NamedTuple
 
 from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.formatting import short_repr
 from leaselib._util.parsing import ParseError
 from leaselib._util.timeparse import is_date_only, parse_datetime
 from leaselib._util.validation import explain
@@ -73,7 +74,7 @@ def read_instant(what: str, value: object, zone: tzinfo | None) -> GivenTime:
     if instant is None or not MIN_MS <= to_ms(instant) < END_MS:
         raise ConfigurationError(
             f"{what} must be a datetime or ISO 8601 text such as '2026-01-31T09:00:00Z', before the year 9999, "
-            f"got {value!r:.100}.{cause}"
+            f"got {short_repr(value)}.{cause}"
         )
     is_date = is_date_only(value) if isinstance(value, str) else not isinstance(value, datetime)
     return GivenTime(what, instant, is_date)

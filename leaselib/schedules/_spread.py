@@ -31,7 +31,10 @@ def _encode_key(key: object) -> bytes:
     if isinstance(key, str) and key:
         return key.encode(errors="backslashreplace")
     if isinstance(key, int) and not isinstance(key, bool):
-        return b"%d" % key
+        try:
+            return b"%d" % key
+        except ValueError:
+            raise ConfigurationError("spread_by is a number of thousands of digits. Pass a shorter ID.") from None
     if isinstance(key, UUID):
         return str(key).encode()
     found = "an empty string" if isinstance(key, str) else f"a value of type {type(key).__name__}"

@@ -111,6 +111,27 @@ def test_retrying_defaults_to_three_tries_with_backoff():
     assert ctx.slept == 1 + 2
 
 
+def test_retrying_logs_each_try_that_another_follows_and_keeps_the_applications_hook(caplog):
+    ctx = FakeContext(job="upload")
+    hooked = []
+    with caplog.at_level("INFO", "leaselib"), pytest.raises(ZeroDivisionError):
+        ctx.retrying(before_sleep=lambda state: hooked.append(state.attempt_number))(lambda: 1 / 0)
+    cause = "ZeroDivisionError: division by zero"
+    assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
+        ("INFO", f"Try 1 of a step in job 'upload' failed, and the next follows in 1 s: {cause}"),
+        ("INFO", f"Try 2 of a step in job 'upload' failed, and the next follows in 2 s: {cause}"),
+    ]
+    assert hooked == [1, 2]
+
+
+def test_retrying_does_not_log_a_rejected_result(caplog):
+    results = iter(["secret", None])
+    with caplog.at_level("INFO", "leaselib"):
+        FakeContext().retrying(retry=tenacity.retry_if_result(bool))(lambda: next(results))
+    (message,) = caplog.messages
+    assert message.endswith(": its result was not accepted")
+
+
 def test_retrying_accepts_a_condition_on_results():
     results = iter([None, None, "ready"])
     retrying = FakeContext().retrying(retry=tenacity.retry_if_result(lambda result: result is None))

@@ -217,3 +217,8 @@ def test_local_time_that_identifies_a_slot(time: str, local: str | None) -> None
 def test_typed_schedule_is_refused_as_what_it_resembles(text: str, message: str) -> None:
     with pytest.raises(ConfigurationError, match=message):
         parse_typed_schedule(text)
+
+
+@pytest.mark.parametrize("weekday", ["*/1", "* / 1", ["*/1"]], ids=str)
+def test_weekday_step_of_one_is_stored_as_every_day(weekday):
+    assert Cron(hour=9, weekday=weekday).describe() == "cron hour=9 weekday=* UTC"

@@ -6,8 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from leaselib import At, Cron, Every, Scheduler
 from leaselib._util.validation import MAX_NAME_LENGTH, check_choice, check_name, clean_text, closest_name, suggest_name
 from leaselib.errors import ConfigurationError
+from leaselib.testing import FakeContext
 
 
 @pytest.mark.parametrize(
@@ -86,3 +88,25 @@ def test_namespace_of_another_type_is_rejected():
 
 def test_choice_ignores_case_and_quotes():
     assert check_choice("overlap", ' "Allow" ', ("skip", "allow")) == "allow"
+
+
+ENTRY_POINTS_OF_NUMBERS = {
+    "interval": Every,
+    "minutes": lambda number: Every(minutes=number),
+    "spread_by": lambda number: Every(60, spread_by=number),
+    "expression": Cron,
+    "field": lambda number: Cron(hour=[number]),
+    "zone": lambda number: Cron(hour=1, tz=number),
+    "time": At,
+    "duration": lambda number: Scheduler("memory://", lease=number),
+    "count": lambda number: Scheduler("memory://", max_workers=number),
+    "choice": lambda number: Scheduler("memory://", overlap=number),
+    "name": lambda number: Scheduler("memory://", runner=number),
+    "progress": lambda number: FakeContext().progress(number),
+}
+
+
+@pytest.mark.parametrize("entry_point", ENTRY_POINTS_OF_NUMBERS)
+def test_integer_that_python_cannot_format_is_refused_clearly(entry_point):
+    with pytest.raises(ConfigurationError, match=r"a very large number|thousands of digits"):
+        ENTRY_POINTS_OF_NUMBERS[entry_point](10**5000)
