@@ -6,16 +6,38 @@ During a bulk pause, the key `bulk_pause` keeps the own pause, so that ending on
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from leaselib._model import registry
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import Pause
 from leaselib._operations.updates import Change
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_iso
 
 
 def plan_pause(facts: JobFacts, pause: Pause) -> Change:
     """Return the change that replaces a job's pause, even with a shorter one."""
     listed = registry.LISTED if facts.is_dropped else {}  # A paused job is never hidden.
     return Change({**pause_changes(pause), **_paused_from_change(facts, pause), **listed}, facts.expected("removed"))
+
+
+def describe_shortened_pause(earlier: Iterable[Pause | None], pause: Pause) -> str | None:
+    """Return a warning if a pause ends sooner than another actor's, which it replaces. `earlier` are those in force."""
+    if pause.until_ms is None:
+        return None
+    for replaced in earlier:
+        if replaced is None or replaced.actor == pause.actor or _lasts_as_long(pause, replaced):
+            continue
+        if replaced.until_ms is not None and replaced.reason == pause.reason:
+            continue  # The same code on another host, such as a handler that backs off from a rate limit.
+        end = "without an end" if replaced.until_ms is None else f"until {format_iso(from_ms(replaced.until_ms))}"
+        reason = f" ({replaced.reason!r})" if replaced.reason else ""
+        return (
+            f"This pause ends at {format_iso(from_ms(pause.until_ms))}, and has replaced the one that "
+            f"{replaced.actor!r} set {end}{reason}. To keep that one, pause again {end}."
+        )
+    return None
 
 
 def plan_bulk_pause(facts: JobFacts, pause: Pause) -> Change | None:

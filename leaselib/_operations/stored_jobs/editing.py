@@ -12,6 +12,8 @@ from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import Pause
 from leaselib._model.records import JobState
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.schedule_changes import describe_uneven_period
+from leaselib._model.slots import schedule_text_of
 from leaselib._operations.action import default_actor
 from leaselib._operations.pause_plans import plan_own_pause, plan_resume
 from leaselib._operations.settling import Settler, log_warnings
@@ -19,7 +21,7 @@ from leaselib._operations.storage import JOBS_PER_QUERY, Storage, is_locked
 from leaselib._operations.stored_jobs import put_planning
 from leaselib._operations.stored_jobs.deleting import Deletion
 from leaselib._operations.updates import Change, Result, update_jobs, write_changes
-from leaselib._util.suggestions import suggest_command
+from leaselib._util.suggestions import invoked_as, suggest_command
 from leaselib._util.validation import Duration, check_bool, check_name, duration_ms
 from leaselib.errors import ConfigurationError, LeaselibError
 from leaselib.schedules import At, Schedule
@@ -64,6 +66,7 @@ class Put:
         self._version = put_planning.new_version()
         self._is_copy_of_paused_job = False
         self._first_facts: JobFacts | None = None
+        self._period_warning: str | None = None
 
     @classmethod
     def of_item(cls, store: Storage, job: PutArguments) -> Put:
@@ -86,6 +89,7 @@ class Put:
         self.was_written = facts.version == self._version
         if self.was_written:
             return None
+        self._period_warning = None
         if facts.is_stored and not self._replace:
             self.warnings = []
             return None
@@ -99,6 +103,7 @@ class Put:
             self.was_written = True
             return None
         if "due" in change.changes:
+            self._period_warning = self._describe_uneven_period(state, now_ms)
             settled = settler.before_new_schedule(change, state, now_ms)
         elif "paused" in change.changes:
             settled = settler.before_pause(change, state, now_ms)
@@ -108,6 +113,20 @@ class Put:
             return change
         self.warnings = settled.warnings + self.warnings
         return settled.change
+
+    def _describe_uneven_period(self, state: JobState, now_ms: int) -> str | None:
+        is_news = self._definition.handler not in self._store._handlers_with_uneven_period
+        if not is_news or self._paused or isinstance(self.schedule, At):
+            return None
+        with invoked_as(self._store._invocation):
+            return describe_uneven_period(state, schedule_text_of(state), self._definition.schedule, now_ms)
+
+    def log_period_warning(self) -> None:
+        """Warn about a period without a run, or with two. Once per handler is enough, as users edit such jobs daily."""
+        handler, warned = self._definition.handler, self._store._handlers_with_uneven_period
+        if self._period_warning is not None and handler not in warned:
+            warned.add(handler)
+            log_warnings(self.name, [f"{self._period_warning} Further such edits of {handler!r} jobs are not logged."])
 
     def _is_covered_by(self, state: JobState, change: Change) -> bool:
         """Return whether the change would only move a waiting one-off by a moment."""
@@ -203,6 +222,7 @@ class StoredJobs:
             result = results[put.name]
             if result is True or put.was_written:
                 changed_count += 1
+                put.log_period_warning()
             if put.warnings and not isinstance(result, LeaselibError):
                 log_warnings(put.name, put.warnings)
         if self._store.sharded:

@@ -20,7 +20,9 @@ from leaselib.dashboard._views.forms import Forms, hidden
 from leaselib.dashboard._views.layout import Page
 
 
-def preview_page(preview: SchedulePreview, submission: Submission, now: datetime, forms: Forms) -> Page:
+def preview_page(
+    preview: SchedulePreview, period_warning: str | None, submission: Submission, now: datetime, forms: Forms
+) -> Page:
     """Render a change. Its form submits the previewed schedule, so that a time such as `2h` does not move again."""
     is_reset = submission.schedule is None
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
@@ -29,7 +31,7 @@ def preview_page(preview: SchedulePreview, submission: Submission, now: datetime
         ("New", element("strong", describe_schedule(preview.new))),
         ("Next runs", element("ul", *slots, class_="slots") if slots else "unknown"),
     ]
-    warning = None
+    warning = None if period_warning is None else alert("period", period_warning)
     if preview.was_one_off and not preview.is_one_off:
         warning = alert("kind", "This job was to run once. After this change it repeats.")
     elif preview.is_one_off and not preview.was_one_off:

@@ -180,3 +180,20 @@ def test_audit_log_shows_a_dismissal_without_a_slot(cli, db):
     db.add_run("sync", "failed")
     assert cli("dismiss", db.url, "sync", "--all-failures").code == 0
     assert cli("audit", db.url).out.split()[-3:] == ["sync", "(failures)", "dismiss"]
+
+
+def test_timed_pause_says_whose_pause_it_replaces(db, cli):
+    db.add_run("sync")
+    db.store.pause("sync", actor="night-shift")
+    result = cli("pause", db.url, "sync", "--until", "1h")
+    assert result.code == 0
+    assert "'night-shift' set without an end" in result.err
+
+
+@pytest.mark.parametrize("options", [["--dry-run"], []], ids=str)
+def test_reschedule_says_once_that_a_month_gets_a_second_run(db, cli, options):
+    last_slot = db.store.now().replace(day=1, hour=0, minute=0, second=0, microsecond=0)
+    db.add_instance("api-1", {"sync": "cron '0 0 1 * *' UTC"})
+    db.add_run("sync", slot=last_slot, ago=0, max_late=32 * 86_400)
+    result = cli("reschedule", db.url, "sync", "--cron", "59 59 23 L * *", *options)
+    assert result.err.count(f"gives the month {last_slot:%Y-%m} a second run") == 1
