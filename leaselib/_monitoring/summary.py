@@ -31,12 +31,14 @@ class Survey:
         is_complete: Whether the store has no other jobs.
         backlogs: The number of waiting jobs of each handler of which only the next few were read.
         capped_handlers: The handlers that may have more jobs in trouble than were read. None is the jobs in code.
+        handlers: The handlers that are known, whether or not any of their jobs were read.
     """
 
     jobs: Sequence[JobView]
     is_complete: bool = True
     backlogs: Mapping[str, JobCount] = field(default_factory=dict)
     capped_handlers: Collection[str | None] = ()
+    handlers: Collection[str] = ()
 
     def count(self, jobs: Sequence[JobView], status: Status) -> JobCount:
         """Count the jobs in a state, given those among them that were read."""
@@ -148,6 +150,14 @@ def summarize(survey: Survey, now: datetime, *, folds_one_offs: bool = False) ->
         if folded:
             rows.append(_handler_row(handler, folded, survey, now))
     return sorted(rows, key=lambda row: _rank(row, now))
+
+
+def idle_handler_rows(survey: Survey) -> list[HandlerRow]:
+    """Return a row for each handler that can only have finished jobs, if the store was too large to read those."""
+    if survey.is_complete:
+        return []
+    idle = set(survey.handlers) - {job.handler for job in survey.jobs}
+    return [HandlerRow(name, [], JobCount(0), total=None, last_start=None, next=None) for name in sorted(idle)]
 
 
 def first_rows(rows: Sequence[SummaryRow], limit: int) -> list[SummaryRow]:

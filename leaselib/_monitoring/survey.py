@@ -56,10 +56,11 @@ class _RosterBasis(NamedTuple):
 
 
 class _Roster(NamedTuple):
-    """The jobs to read whatever their state, and `Survey.backlogs`."""
+    """The jobs to read whatever their state, and `Survey.backlogs` and `Survey.handlers`."""
 
     names: list[str]
     backlogs: dict[str, JobCount]
+    handlers: Collection[str]
     basis: _RosterBasis | None
     expires_ms: int
 
@@ -93,7 +94,7 @@ class Surveyor:
         names = [*roster.names, *flagged.flags_by_job]
         fingerprints = {name: (fleet_state, flagged.flags_by_job.get(name)) for name in names}
         jobs = [job for job in self._views.refresh(fingerprints, read, self._watched).values() if _exists(job)]
-        survey = Survey(jobs, is_complete, roster.backlogs, flagged.capped_handlers)
+        survey = Survey(jobs, is_complete, roster.backlogs, flagged.capped_handlers, roster.handlers)
         self._watched = jobs_to_watch(survey, now)
         return survey
 
@@ -129,7 +130,7 @@ class _RosterCache:
     """Keeps the roster for `ROSTER_TTL_MS`, or until its basis changes. A small store is listed anew each time."""
 
     def __init__(self) -> None:
-        self._roster = _Roster([], {}, basis=None, expires_ms=0)
+        self._roster = _Roster([], {}, (), basis=None, expires_ms=0)
 
     def current(self, listing: JobListing, counts: Counts, flagged: Flagged) -> _Roster:
         handlers = listing.fleet.handlers | {handler for handler in flagged.handlers if handler is not None}
@@ -145,9 +146,10 @@ class _RosterCache:
             names = list(listing.candidates([FindJobs("all")], SAMPLE_LIMIT))
             backlogs: dict[str, JobCount] = {}
         else:
-            names, backlogs = list_waiting_jobs(listing, sorted(handlers | discover_handlers(listing)))
+            handlers = handlers | discover_handlers(listing)
+            names, backlogs = list_waiting_jobs(listing, sorted(handlers))
             names += listing.candidates([FindJobs("code")], SAMPLE_LIMIT)
-        roster = self._roster = _Roster(names, backlogs, basis, now_ms + ROSTER_TTL_MS)
+        roster = self._roster = _Roster(names, backlogs, handlers, basis, now_ms + ROSTER_TTL_MS)
         return roster
 
 

@@ -16,18 +16,32 @@ from leaselib.dashboard._views.status import BADGES, MAX_NAMED, restart_advice
 
 def handler_row(handler: HandlerRow, now: datetime, forms: Forms, *, details: bool) -> Row:
     """Render the same cells as for a job. A handler has no history of its own, so the last two are empty."""
-    name = element("a", element("bdi", handler.name), href=handler_url("upcoming", handler.name))
+    name = element("a", element("bdi", handler.name), href=handler_url(_fullest_list(handler), handler.name))
     groups = [_group(handler.name, group, forms, details=details) for group in handler.groups]
     last_run = None if handler.last_start is None else relative_time(min(handler.last_start, now), now)
     cells = [
         join(name, element("small", handler.describe_size())),
-        join(*groups) if groups else badge(*BADGES[handler.status]),
+        join(*groups) if groups else _quiet_state(handler),
         last_run,
         _next_run(handler, now),
         None,
         None,
     ]
     return Row(HANDLER_PREFIX + handler.name, cells)
+
+
+def _fullest_list(handler: HandlerRow) -> str:
+    """Return the route of a list that shows some of the handler's jobs. Each list links to the others."""
+    if handler.waiting.value:
+        return "upcoming"
+    return "running" if handler.status is Status.RUNNING else "finished"
+
+
+def _quiet_state(handler: HandlerRow) -> Html:
+    icon, label = BADGES[handler.status]
+    if handler.status is Status.FINISHED and handler.total is None:
+        label = "idle"  # Its finished jobs were not read, so it may never have had any.
+    return badge(icon, label)
 
 
 def _next_run(handler: HandlerRow, now: datetime) -> str | None:
