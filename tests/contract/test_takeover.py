@@ -13,11 +13,10 @@ import pytest
 from leaselib import At, Every, Scheduler, open_store
 from leaselib._util.clock import SYSTEM
 from tests.support.claims import due, win
+from tests.support.deadlines import deadline
 from tests.support.dict_store import DictStore
 from tests.support.store_registry import each_store
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.timing
 
 JOB = "job"
 LEASE_S = 0.5
@@ -64,7 +63,9 @@ class Backup:
         run = self.scheduler.store.get(JOB, abandoned.slot)
         assert (run.status, run.runner) == ("success", "backup")
         delay = run.started_at - run.attempts[-2].ended_at
-        assert timedelta(0) <= delay <= timedelta(seconds=2 * HEARTBEAT_S + SCHEDULING_SLACK_S)
+        assert delay >= timedelta(0)
+        with deadline():
+            assert delay <= timedelta(seconds=2 * HEARTBEAT_S + SCHEDULING_SLACK_S)
         return run
 
 

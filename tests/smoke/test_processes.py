@@ -97,7 +97,6 @@ def test_stop_signal_hands_the_run_over(tmp_path, main, key):
     assert run.released, errors
 
 
-@pytest.mark.timing
 def test_run_of_a_killed_process_is_taken_over(url, opened):
     with running(INSTANCE, url, 2, "", RUN_FOREVER) as instance:
         expect_line(instance, "started")

@@ -22,8 +22,9 @@ from tests.support.cluster import (
     slots_between,
     wall_ms,
 )
+from tests.support.deadlines import deadline
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timing]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 # The program retries without pausing, because busy schedulers leave only short gaps between their writes.
 LOCK_HOLDER = """
@@ -70,7 +71,8 @@ def test_stop_does_not_wait_for_the_store_and_reports_runs_as_lost(scheduler, re
         recorder.wait("store_error")
         called_at = time.monotonic()
         scheduler.stop(1)
-        assert time.monotonic() - called_at < 1 + STOP_FLUSH_S + request_timeout_s + SLACK_S
+        with deadline():
+            assert time.monotonic() - called_at < 1 + STOP_FLUSH_S + request_timeout_s + SLACK_S
         for name in ("raises", "returns"):
             assert recorder.wait("lost", job=name).reason == "unreachable"
 
@@ -117,7 +119,9 @@ def test_outage_is_reported_once_and_aborts_handlers_unless_they_opt_out(schedul
     assert observed["aborts"] == "unreachable"
     assert observed["continues"] is None
     # The abort is due about one heartbeat before the lease ends.
-    assert -SLACK_S < lease_end - observed["aborted_at"] < lease_s / 2
+    assert lease_end - observed["aborted_at"] < lease_s / 2
+    with deadline():
+        assert lease_end - observed["aborted_at"] > -SLACK_S
     assert len(recorder.events("store_error", job=None)) == 1
     assert len(recorder.events("store_ok")) == 1
 
@@ -128,7 +132,8 @@ def test_start_returns_during_an_outage_and_jobs_run_afterwards(scheduler, recor
     with write_lock(database):
         called_at = time.monotonic()
         scheduler.start()
-        assert time.monotonic() - called_at < 2
+        with deadline():
+            assert time.monotonic() - called_at < 2
         recorder.wait("store_error", 20)
         with pytest.raises(StoreError):
             scheduler.run_now("tick")

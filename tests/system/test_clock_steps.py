@@ -7,8 +7,9 @@ import pytest
 
 from tests.support.clock_shim import SteppedClock
 from tests.support.cluster import LEASE_S, SLACK_S, assert_all_started, assert_started_once, due_in, slots_between
+from tests.support.deadlines import deadline
 
-pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.timing]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 TICK_MS = 400
 TICK = {"name": "tick", "do": "quick", "every_ms": TICK_MS}
@@ -40,7 +41,8 @@ def step_forward(cluster, clock, seconds):
 
     stepped_ms = last["slot"] + seconds * 1000
     first = cluster.wait("start", job="tick", t=lambda t: t > stepped_at, slot=lambda slot: slot > stepped_ms)
-    assert first["t"] - stepped_at < RECOVERY_S
+    with deadline():
+        assert first["t"] - stepped_at < RECOVERY_S
     fifth = cluster.wait("start", job="tick", t=lambda t: t > first["t"], count=4)
     slots_ms = slots_between(TICK_MS, first["slot"], fifth["slot"])
     cluster.wait_slots("tick", slots_ms)
@@ -72,7 +74,8 @@ def test_jobs_continue_when_the_clock_is_set_back_and_corrected(cluster, clock):
     set_back_at = time.monotonic()
     clock.step(-3600)
     earlier_tick = cluster.wait("start", job="tick", slot=lambda slot: slot < tick["slot"] - 3_500_000)
-    assert earlier_tick["t"] - set_back_at < RECOVERY_S
+    with deadline():
+        assert earlier_tick["t"] - set_back_at < RECOVERY_S
     assert cluster.wait("end", job="long")["how"] == "returned"
     assert cluster.wait_status("long", long_start["slot"], "success").attempt == 1
     cluster.wait("start", job="tick", t=lambda t: t > set_back_at, count=6)
@@ -101,6 +104,7 @@ def test_backward_step_does_not_postpone_a_takeover(cluster, clock):
     killed_at = cluster.instance_of(start).kill()
     # The lease now seems to have an hour left. One check shortens it to its normal length, and a later one takes over.
     takeover = cluster.wait("start", attempt=2)
-    assert takeover["t"] - killed_at < 2 * LEASE_S + 1 + SLACK_S
+    with deadline():
+        assert takeover["t"] - killed_at < 2 * LEASE_S + 1 + SLACK_S
     cluster.unblock("work")
     cluster.wait_event("success")

@@ -5,7 +5,7 @@ import pytest
 from tests.support.browser import expect, launch_browser, open_page, serve_dashboard
 from tests.support.cluster import due_in
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timing]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 
 def test_page_shows_start_and_takeover_within_two_seconds(cluster):

@@ -10,7 +10,7 @@ import pytest
 from tests.support.cluster import CLUSTER_STORES, Cluster, due_in, has_exited, slots_between
 from tests.system.scripts import link_dependencies, other_pythons
 
-pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.timing]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 EXIT_S = 10.0
 EXIT_OPTIONS = {"lease": 6, "heartbeat": 0.5, "stop_timeout": 2 * EXIT_S}

@@ -9,9 +9,10 @@ from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import Finish, Heartbeat, Release
 from leaselib._util.clock import from_ms
 from tests.support.cluster import LEASE_S, LONG_LEASE_S, SLACK_S, due_in, intercept_requests, once_in, wall_ms
+from tests.support.deadlines import deadline
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.timing]
+pytestmark = pytest.mark.system
 
 FROZEN_JOBS = {
     "sleeps": {"do": "sleep"},
@@ -21,14 +22,15 @@ FROZEN_JOBS = {
 }
 
 
-def assert_aborted(cluster, start, deadline):
-    """Assert that an attempt of FROZEN_JOBS was aborted and reported as lost before the deadline."""
+def assert_aborted(cluster, start, latest):
+    """Assert that an attempt of FROZEN_JOBS was aborted and reported as lost before the time `latest`."""
     if start["job"] == "ignores":
         abort = cluster.wait("abort-seen", token=start["token"])
     else:
         abort = cluster.wait("end", token=start["token"], how="Aborted")
-    assert abort["t"] < deadline
-    assert cluster.wait_event("lost", token=start["token"])["t"] < deadline
+    lost = cluster.wait_event("lost", token=start["token"])
+    with deadline():
+        assert max(abort["t"], lost["t"]) < latest
     if start["job"] == "continues":  # This job ignores its local deadline, so only a refused heartbeat aborts it.
         assert abort["abort_reason"] == "refused"
     else:
@@ -56,9 +58,10 @@ def test_thawed_runner_is_aborted_and_records_nothing(cluster):
     new = {name: cluster.wait("start", job=name, attempt=2, reason="takeover") for name in FROZEN_JOBS}
     thawed_at = runner.thaw()
     for name in FROZEN_JOBS:
-        assert new[name]["t"] - frozen_at < lease_s + 2 * heartbeat_s + SLACK_S
+        with deadline():
+            assert new[name]["t"] - frozen_at < lease_s + 2 * heartbeat_s + SLACK_S
         assert new[name]["fence"] > old[name]["fence"]
-        assert_aborted(cluster, old[name], deadline=thawed_at + heartbeat_s + SLACK_S)
+        assert_aborted(cluster, old[name], latest=thawed_at + heartbeat_s + SLACK_S)
         assert_token_is_refused(cluster.store, old[name])
         lease_left = cluster.stored(name, old[name]["slot"]).lease_end - cluster.store.now()
         assert lease_left.total_seconds() <= lease_s
@@ -146,7 +149,8 @@ def test_slots_missed_during_a_freeze_are_reported_in_one_event(cluster):
     thawed_at = instance.thaw()
 
     skip = cluster.wait_event("skip", reason="missed", t=lambda t: t > thawed_at)
-    assert skip["t"] - thawed_at < SLACK_S
+    with deadline():
+        assert skip["t"] - thawed_at < SLACK_S
     assert skip["count"] >= (thawed_ms - frozen_ms) // 300 - 2
     resumed = cluster.wait("start", slot=lambda slot: slot > frozen_ms, t=lambda t: t > thawed_at)
     assert resumed["slot"] > thawed_ms - 350, "only the latest slot may be caught up"

@@ -9,6 +9,7 @@ import pytest
 
 from leaselib import Aborted, ConfigurationError, Every, Scheduler
 from tests.support.cluster import Recorder, once_in
+from tests.support.deadlines import deadline
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -184,7 +185,6 @@ def test_listener_exceptions_are_logged_and_affect_nothing_else(scheduler, caplo
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_blocked_listener_delays_no_heartbeat_claim_or_abort(scheduler):
     lease_s = 2.5
     listener_entered = threading.Event()
@@ -272,7 +272,6 @@ def test_exception_in_around_fails_the_run_without_calling_the_handler(scheduler
     assert not called.is_set()
 
 
-@pytest.mark.timing
 def test_after_max_runtime_raising_fails_and_returning_succeeds(scheduler, recorder):
     abort_reasons = {}
 
@@ -294,7 +293,9 @@ def test_after_max_runtime_raising_fails_and_returning_succeeds(scheduler, recor
     assert abort_reasons == {"raises": "timeout", "returns": "timeout"}
     for event in (failed, success):
         assert stored_run(scheduler, event).status == event.name
-        assert 0.35 < event.duration < 5
+        assert event.duration > 0.35
+        with deadline():
+            assert event.duration < 5
     assert "max_runtime" in failed.error
     assert len(recorder.events("start")) == 2
     assert not recorder.events("lost")
@@ -316,7 +317,6 @@ def test_valid_checkpoint_is_stored_on_flush_or_with_the_next_heartbeat(schedule
     recorder.wait("success")  # A failed assertion in the handler would fail the run.
 
 
-@pytest.mark.timing
 def test_context_argument_is_optional_and_describes_the_attempt(scheduler, recorder):
     contexts = []
     called = threading.Event()

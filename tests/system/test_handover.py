@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.cluster import HEARTBEAT_S, LONG_LEASE_S, SLACK_S, due_in
+from tests.support.deadlines import deadline
 
 pytestmark = pytest.mark.system
 
@@ -15,13 +16,13 @@ def terminate_and_expect_hand_over(cluster, start):
     assert (event["handed_over"], event["reason"]) == (True, "stopping")
     next_start = cluster.wait("start", attempt=start["attempt"] + 1)
     assert next_start["reason"] == "hand-over"
-    assert next_start["t"] - terminated_at < 2 * HEARTBEAT_S + SLACK_S
+    with deadline():
+        assert next_start["t"] - terminated_at < 2 * HEARTBEAT_S + SLACK_S
     runner.wait_exit()
     assert cluster.events("stopped", pid=runner.pid)
     return next_start
 
 
-@pytest.mark.timing
 def test_sigterm_hands_over_within_two_heartbeats_and_uses_no_attempt(cluster):
     cluster.add(cluster.boot(3, lease=LONG_LEASE_S), name="work", do="hold", every_ms=due_in(0.2), max_attempts=1)
     start = cluster.wait("start")
@@ -34,7 +35,6 @@ def test_sigterm_hands_over_within_two_heartbeats_and_uses_no_attempt(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     instances = cluster.boot(2, lease=LONG_LEASE_S)
     cluster.add(instances, name="work", do="raise_on_abort", every_ms=due_in(0.2), max_attempts=1)
@@ -52,7 +52,6 @@ def test_handler_that_returns_on_stop_succeeds(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_only_crashes_count_against_max_attempts(cluster):
     instances = cluster.boot(4)
     job = {"name": "work", "do": "hold", "every_ms": due_in(0.3), "max_attempts": 2}

@@ -7,6 +7,7 @@ import pytest
 from leaselib import ConfigurationError, Every
 from leaselib._util.clock import to_ms
 from tests.support.cluster import SLACK_S, once_in, wall_ms
+from tests.support.deadlines import deadline
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -72,7 +73,6 @@ def test_run_now_requires_a_started_scheduler_and_a_known_job(scheduler):
         scheduler.run_now("job")
 
 
-@pytest.mark.timing
 def test_run_now_follows_the_lease_rules_and_returns_the_outcome(make_scheduler):
     first, first_events = make_scheduler(max_workers=1, catch_up=0)
     second, second_events = make_scheduler(catch_up=0)
@@ -112,7 +112,6 @@ def test_run_now_follows_the_lease_rules_and_returns_the_outcome(make_scheduler)
     assert reasons == ["manual", "manual"]
 
 
-@pytest.mark.timing
 def test_health_reflects_attempts_backups_and_the_store(make_scheduler):
     runner, recorder = make_scheduler()
     backup, _ = make_scheduler()
@@ -131,7 +130,8 @@ def test_health_reflects_attempts_backups_and_the_store(make_scheduler):
     assert health.store_error is None
     assert (health.attempts_running, health.backups_held) == (1, 0)
     assert (health.events_dropped, health.internal_errors) == (0, 0)
-    assert abs(health.clock_offset) < SLACK_S
+    with deadline():
+        assert abs(health.clock_offset) < SLACK_S
     (stored,) = runner.store.runs("work")
     assert health.last_claim_late == (stored.started_at - stored.slot).total_seconds()
     (running,) = runner.running

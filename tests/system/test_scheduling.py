@@ -15,13 +15,13 @@ from tests.support.cluster import (
     slots_between,
     wall_ms,
 )
+from tests.support.deadlines import deadline
 
 pytestmark = pytest.mark.system
 
 TICK = {"name": "tick", "do": "quick", "every_ms": 300}
 
 
-@pytest.mark.timing
 def test_each_slot_runs_once_on_four_instances(cluster):
     names = ["a", "b", "ünï {x}:*"]
     instances = cluster.boot(4, lease=LONG_LEASE_S)
@@ -45,7 +45,6 @@ def test_each_slot_runs_once_on_four_instances(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_short_interval_does_not_drift(cluster):
     job = {"name": "tick", "do": "sleep", "seconds": 0.2, "every_ms": 400, "jitter": 0, "overlap": "allow"}
     for offset_s in (0, 0.35):  # Start the instances out of phase.
@@ -63,11 +62,11 @@ def test_short_interval_does_not_drift(cluster):
     assert all(start["slot"] % 400 == 0 for start in cluster.facts("start"))
     assert min(delays) > -0.03, "a run started before its slot"
     # Drifting by the handler's duration would delay all of the last runs by about two seconds.
-    assert min(delays[-3:]) < 1, delays
+    with deadline():
+        assert min(delays[-3:]) < 1, delays
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_instances_with_the_same_name_run_each_slot_once(cluster):
     cluster.excuse("S26", why="both processes are given the same name")
     cluster.boot(2, TICK, runner="api", lease=LONG_LEASE_S)
@@ -92,7 +91,6 @@ def test_default_names_differ_despite_equal_host_and_pid(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_overlap_option_applies_across_instances(cluster):
     slow = {"do": "sleep", "seconds": 0.55, "every_ms": 400, "catch_up": 0, "jitter": 0.02}
     cluster.boot(3, {"name": "skip", **slow}, {"name": "allow", "overlap": "allow", **slow}, lease=LONG_LEASE_S)
@@ -146,7 +144,6 @@ def peak_concurrency(facts):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_jobs_due_together_all_run_within_the_worker_limit(cluster):
     instances = cluster.boot(2, max_workers=4, lease=5)
     every_ms = due_in(0.8)
@@ -163,7 +160,6 @@ def test_jobs_due_together_all_run_within_the_worker_limit(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_slot_without_a_free_worker_is_reported_and_not_claimed(cluster):
     instances = cluster.boot(2, max_workers=4, max_late=1, catch_up=1, lease=10, heartbeat=1)
     every_ms = due_in(0.8)
@@ -178,12 +174,12 @@ def test_slot_without_a_free_worker_is_reported_and_not_claimed(cluster):
     for start in cluster.facts("start"):
         run = cluster.stored(start["job"], start["slot"])
         claimed_at = cluster.to_monotonic(to_ms(run.started_at))
-        assert start["t"] - claimed_at < 5, "a claimed run had to wait for a worker"
+        with deadline():
+            assert start["t"] - claimed_at < 5, "a claimed run had to wait for a worker"
     cluster.stop_all()
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_deploying_a_new_schedule_starts_no_extra_runs(cluster):
     orphan_ms = wall_ms() - 1000
     assert cluster.store.claim("removed", from_ms(orphan_ms), "token", "old", lease=0.01, max_late=60).outcome == "won"

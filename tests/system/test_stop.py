@@ -11,6 +11,7 @@ from leaselib._config.options import default_workers
 from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import Heartbeat
 from tests.support.cluster import HEARTBEAT_S, OPTIONS, SLACK_S, intercept_requests, once_in
+from tests.support.deadlines import deadline
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -61,7 +62,6 @@ def wait_for_stored_success(scheduler, job):
     until(lambda: scheduler.store.runs(job)[0].status == "success", f"the success of {job}")
 
 
-@pytest.mark.timing
 def test_stop_from_a_handler_does_not_wait_for_that_handler(scheduler, recorder):
     observed = {}
 
@@ -75,7 +75,8 @@ def test_stop_from_a_handler_does_not_wait_for_that_handler(scheduler, recorder)
     recorder.wait("stopped")
     wait_for_stored_success(scheduler, "work")
     assert observed["result"] is True
-    assert observed["duration_s"] < OPTIONS["stop_timeout"] - 1
+    with deadline():
+        assert observed["duration_s"] < OPTIONS["stop_timeout"] - 1
     assert observed["abort_reason"] == "stopping"
     assert not scheduler.health().started
 
@@ -128,14 +129,16 @@ def test_concurrent_stops_return_the_same_result(scheduler, recorder, slow, back
     assert scheduler.stop() is ends_in_time
 
 
-@pytest.mark.timing
 def test_stop_timeout_ends_heartbeats_but_a_late_success_still_counts(scheduler, slow, sent):
     scheduler.start()
     until(lambda: sent.count(Heartbeat) >= 2, "two heartbeats")
     called_at = time.monotonic()
     assert scheduler.stop(0.5) is False
     # The scheduler's clock has a resolution of one millisecond.
-    assert 0.499 <= time.monotonic() - called_at <= 0.5 + SLACK_S
+    took_s = time.monotonic() - called_at
+    assert took_s >= 0.499
+    with deadline():
+        assert took_s <= 0.5 + SLACK_S
 
     sent.clear()
     time.sleep(4 * HEARTBEAT_S)  # Give unwanted heartbeats time to appear.

@@ -6,6 +6,7 @@ import pytest
 
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.cluster import HEARTBEAT_S, LEASE_S, LONG_LEASE_S, SLACK_S, TAKEOVER_S, due_at, due_in, wall_ms
+from tests.support.deadlines import deadline
 
 pytestmark = pytest.mark.system
 
@@ -22,7 +23,8 @@ def kill_and_expect_takeover(cluster, start):
     killed_at = cluster.instance_of(start).kill()
     takeover = cluster.wait("start", job=start["job"], attempt=start["attempt"] + 1)
     assert takeover["reason"] == "takeover"
-    assert takeover["t"] - killed_at < TAKEOVER_S + SLACK_S
+    with deadline():
+        assert takeover["t"] - killed_at < TAKEOVER_S + SLACK_S
     dead, current = cluster.stored(start["job"], start["slot"]).attempts[start["attempt"] - 1 :]
     assert dead.outcome == "expired"
     assert dead.ended_at <= current.started_at
@@ -36,7 +38,6 @@ def slot_in(seconds, **options):
     return due_ms - due_ms % every_ms, every_ms
 
 
-@pytest.mark.timing
 def test_killed_runner_is_taken_over_within_a_lease_and_two_heartbeats(cluster):
     cluster.add(cluster.boot(3), name="work", do="hold", every_ms=due_in(0.3))
     first = cluster.wait("start")
@@ -54,13 +55,13 @@ def test_killed_runner_is_taken_over_within_a_lease_and_two_heartbeats(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_run_is_interrupted_when_its_attempts_are_exhausted(cluster):
     cluster.add(cluster.boot(3), name="work", do="hold", every_ms=due_in(0.3), max_attempts=2)
     second = kill_and_expect_takeover(cluster, cluster.wait("start"))
     killed_at = cluster.instance_of(second).kill()
     event = cluster.wait_event("interrupted")
-    assert event["t"] - killed_at < TAKEOVER_S + SLACK_S
+    with deadline():
+        assert event["t"] - killed_at < TAKEOVER_S + SLACK_S
     assert (event["reason"], event["attempt"]) == ("max_attempts", 2)
     assert cluster.stored("work", second["slot"]).status == "interrupted"
     cluster.stop_all()
@@ -68,7 +69,6 @@ def test_run_is_interrupted_when_its_attempts_are_exhausted(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_slot_during_a_dead_runners_lease_is_skipped_and_the_old_run_is_taken_over(cluster):
     instances = cluster.boot(2)
     next_ms, every_ms = slot_in(2, min_interval_ms=3500)
@@ -78,7 +78,9 @@ def test_slot_during_a_dead_runners_lease_is_skipped_and_the_old_run_is_taken_ov
     cluster.add(instances, name="job", do="hold", every_ms=every_ms, jitter=0.02, catch_up=0, lease=LONG_LEASE_S)
 
     takeover = cluster.wait("start", slot=old_ms, attempt=2, reason="takeover")
-    assert -0.1 < takeover["t"] - lease_end < 2 * HEARTBEAT_S + SLACK_S
+    assert takeover["t"] - lease_end > -0.1
+    with deadline():
+        assert takeover["t"] - lease_end < 2 * HEARTBEAT_S + SLACK_S
     assert cluster.wait_event("skip", reason="overlap", slot=next_ms)["t"] < takeover["t"]
     cluster.wait_event("skip", reason="overlap", slot=lambda slot: cluster.to_monotonic(slot) > takeover["t"])
     assert len(cluster.facts("start")) == 1
@@ -87,7 +89,6 @@ def test_slot_during_a_dead_runners_lease_is_skipped_and_the_old_run_is_taken_ov
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_takeover_before_the_next_slot_makes_that_slot_an_overlap(cluster):
     instances = cluster.boot(2)
     next_ms, every_ms = slot_in(4)
@@ -104,7 +105,6 @@ def test_takeover_before_the_next_slot_makes_that_slot_an_overlap(cluster):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_next_slot_before_the_takeover_supersedes_the_dead_run(cluster):
     instances = cluster.boot(2)
     # An instance that is newer than the attempt would take it over as soon as its lease ends.
@@ -142,7 +142,6 @@ def test_starting_instance_takes_over_a_dead_run_only_if_no_newer_slot_is_due(cl
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_takeover_follows_the_stored_lease_rather_than_the_backups_option(cluster):
     runner, backup = cluster.boot(2)
     every_ms = due_in(0.2)
@@ -157,7 +156,6 @@ def test_takeover_follows_the_stored_lease_rather_than_the_backups_option(cluste
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_next_attempt_resumes_from_the_checkpoint_after_a_crash_and_a_hand_over(cluster):
     cluster.add(cluster.boot(3), name="work", do="checkpoint_and_hold", every_ms=due_in(0.2))
     first = cluster.wait("checkpointed", attempt=1)

@@ -81,7 +81,6 @@ def serving(folder, program, *arguments):
             print((folder / "log").read_text())  # pytest shows this if the test fails.
 
 
-@pytest.mark.timing
 def test_apache_reload_hands_a_running_command_over_with_the_default_stop_timeout(folder):
     if not (APACHE_MODULES / "mod_wsgi.so").exists():
         skip_missing("mod_wsgi")

@@ -11,6 +11,7 @@ import pytest
 
 from leaselib.cli._demo.checks import RUNNERS
 from tests.integration.cli.terminal import TerminalProcess, terminal_environment
+from tests.support.deadlines import deadline
 from tests.support.processes import has_exited
 from tests.support.waiting import until
 
@@ -61,19 +62,25 @@ def demo(tmp_path):
             process.kill()
 
 
-@pytest.mark.timing
 def test_demo_succeeds_and_cleans_up(demo, tmp_path):
     summary = demo.wait_for_summary(exit_code=0)
     assert set(summary) == {"demo", "seconds", "lease", "heartbeat", "missing", "checks"}
     assert summary["demo"] is True
     assert summary["missing"] == []
-    assert summary["seconds"] < 30
+    with deadline():
+        assert summary["seconds"] < 30
     assert [check["name"] for check in summary["checks"]] == ["instances", "once", "takeover", "hand-over", "finish"]
     _, _, takeover, handover, finish = summary["checks"]
-    assert 3.0 <= takeover["measured"] <= takeover["bound"] + TOLERANCE_S
+    assert takeover["measured"] >= 3.0
+    with deadline():
+        assert takeover["measured"] <= takeover["bound"] + TOLERANCE_S
     # The demo reads the clock just before the kill, so one more heartbeat can fall in between.
-    assert takeover["since_lease_end"] < takeover["since_kill"] < takeover["measured"] + 0.5
-    assert 0 <= handover["measured"] <= handover["bound"] + TOLERANCE_S
+    assert takeover["since_lease_end"] < takeover["since_kill"]
+    with deadline():
+        assert takeover["since_kill"] < takeover["measured"] + 0.5
+    assert handover["measured"] >= 0
+    with deadline():
+        assert handover["measured"] <= handover["bound"] + TOLERANCE_S
     assert {takeover["from"], takeover["to"], handover["to"]} == set(RUNNERS)
     assert (finish["attempts"], finish["handovers"]) == (3, 1)
     assert "\x1b" not in demo.commentary
@@ -84,7 +91,6 @@ def test_demo_succeeds_and_cleans_up(demo, tmp_path):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.timing
 def test_demo_draws_live_display_on_terminal(tmp_path):
     with TerminalProcess(*DEMO, columns=80, TMPDIR=str(tmp_path)) as terminal:
         assert terminal.wait_exit(40) == 0, terminal.text

@@ -9,6 +9,7 @@ import pytest
 from leaselib._util.clock import SystemClock
 from leaselib._util.formatting import escape, format_iso
 from tests.support.cli import HOSTILE_TEXT, assert_no_control_characters
+from tests.support.deadlines import deadline
 from tests.support.instance_info import report_progress
 
 HOUR = 3600
@@ -56,13 +57,13 @@ def test_counts_last_100_runs_and_lists_older_unfinished_run(cli, db):
     assert "old-runner" in older
 
 
-@pytest.mark.timing
 def test_json_values(cli, db):
     slot = db.add_run("sync", "running", ago=10, lease=100, runner="api-7", checkpoint='{"at": 3}')
     result = cli("status", db.url, "--json")
     status = result.json()
     assert (result.code, status["reachable"], status["namespace"], status["store"]) == (0, True, "default", db.url)
-    assert status["clock_offset"] == pytest.approx(0, abs=0.5)
+    with deadline():
+        assert status["clock_offset"] == pytest.approx(0, abs=0.5)
     assert abs(datetime.fromisoformat(status["now"].replace("Z", "+00:00")).timestamp() - time.time()) < 30
     run = status["jobs"][0]["last"]
     assert run["slot"] == format_iso(slot)

@@ -54,7 +54,7 @@ def test_each_new_connection_resolves_the_name_again(named_store, resolver):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
-@pytest.mark.parametrize("fault", ["refuses", pytest.param("hangs", marks=pytest.mark.timing)])
+@pytest.mark.parametrize("fault", ["refuses", "hangs"])
 def test_second_address_is_used_and_then_preferred(server, named_store, resolver, fault):
     resolver.addresses["db.test"] = ["127.0.0.2", "127.0.0.1"]
     with socket.socket() as first:

@@ -11,6 +11,7 @@ import tenacity
 
 from leaselib import Every, Scheduler, StoreError
 from leaselib._model.requests import Purge
+from tests.support.deadlines import deadline
 from tests.support.postgres_servers import pgbouncer, postgres_server
 from tests.support.sql_stores import (
     MS,
@@ -42,7 +43,8 @@ def assert_fails_in_time(operation, timeout, match=None):
     started = time.monotonic()
     with raises_transient(match):
         operation(timeout=timeout)
-    assert time.monotonic() - started < timeout + TIMEOUT_TOLERANCE_S
+    with deadline():
+        assert time.monotonic() - started < timeout + TIMEOUT_TOLERANCE_S
 
 
 def terminate_sessions(server):
@@ -70,7 +72,6 @@ def test_acknowledged_claims_survive_a_server_crash(server, store):
     assert won <= {(run.slot, run.token) for run in store.runs("load", limit=100_000)}
 
 
-@pytest.mark.timing
 def test_every_operation_times_out_on_a_frozen_server(server, store, make_store):
     slot = start_run(store)
     fence = store.get("job", slot).fence
@@ -116,7 +117,6 @@ def test_each_run_happens_once_while_sessions_are_terminated(server, store):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_scheduler_runs_other_jobs_on_time_while_one_is_locked(server, store, app_connection):
     scheduler = Scheduler(store, lease=15, heartbeat=0.5, catch_up=0, jitter=0, max_late=30)
     starts = {"free": [], "locked": []}
@@ -135,7 +135,8 @@ def test_scheduler_runs_other_jobs_on_time_while_one_is_locked(server, store, ap
         delays_s = [(event.at - event.slot).total_seconds() for event in starts["free"]]
         app_connection.rollback()
         wait_for_increase(lambda: len(starts["locked"]), 1)
-    assert statistics.median(delays_s) < 0.5
+    with deadline():
+        assert statistics.median(delays_s) < 0.5
     assert failures == []
 
 
@@ -184,7 +185,6 @@ def test_blocked_writes_do_not_accumulate_sessions(server, make_store, app_conne
     assert store.probe().epoch == epoch
 
 
-@pytest.mark.timing
 def test_store_recovers_after_pgbouncer_is_paused_or_restarted(server, make_store):
     with pgbouncer(server) as bouncer:
         store = make_store(bouncer.url())
@@ -224,7 +224,6 @@ def test_request_can_be_resent_after_its_response_is_lost(proxy, proxied_store):
     assert send_twice(store.send_request, Purge("job", False), 10) == 0, "the first purge should have deleted the run"
 
 
-@pytest.mark.timing
 def test_stalled_or_trickling_network_times_out(proxy, proxied_store):
     claim = partial(proxied_store.claim, "job", current_slot(proxied_store), "t1", "r")
     proxy.hold()

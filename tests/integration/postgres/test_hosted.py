@@ -188,7 +188,6 @@ def test_calls_go_on_after_a_connection_was_refused(server, store, role, make_st
     assert limited.put_job("tea", "remind", LATER)
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize("limit", [2, 3])
 def test_instance_cleans_up_with_three_connections_and_warns_with_two(server, store, role, caplog, limit):
     server.sql(grants_sql("leaselib", role))

@@ -11,6 +11,7 @@ import pytest
 from leaselib import Every, Scheduler, StoreError
 from leaselib.stores.postgres import schema_sql
 from tests.docs import pages
+from tests.support.deadlines import deadline
 from tests.support.postgres_schemas import run_released_script
 from tests.support.postgres_servers import postgres_server
 from tests.support.sql_stores import (
@@ -96,7 +97,6 @@ def test_failover_loses_no_acknowledged_claim(primary, standby, url, make_store)
     assert won <= {token for (token,) in standby.sql("SELECT token FROM leaselib.runs")}
 
 
-@pytest.mark.timing
 def test_no_write_or_resend_is_acknowledged_while_the_standby_is_frozen(primary, standby, make_store):
     primary.reconfigure("synchronous_commit", "off")
     store = make_store(primary.url())
@@ -109,7 +109,8 @@ def test_no_write_or_resend_is_acknowledged_while_the_standby_is_frozen(primary,
             started = time.monotonic()
             with raises_transient("outcome is unknown|lock"):
                 operation(timeout=0.4)
-            assert time.monotonic() - started < 3
+            with deadline():
+                assert time.monotonic() - started < 3
             # Ending the waiting session makes its commit visible on the primary.
             primary.sql(f"SELECT pg_terminate_backend(pid) {WAITING_FOR_STANDBY}")
         assert primary.sql("SELECT status FROM leaselib.runs WHERE job = 'finish'") == [("success",)]

@@ -19,6 +19,7 @@ from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION, grants_sql
 from leaselib.stores.postgres._codec import encode_batch
 from tests.integration.postgres import crash_program
+from tests.support.deadlines import deadline
 from tests.support.programs import PROJECT_ROOT
 from tests.support.sql_stores import (
     MS,
@@ -102,7 +103,6 @@ def test_confirm_returns_whether_the_attempt_holds_the_run(server, store, slot, 
     assert not holds("t3")
 
 
-@pytest.mark.timing
 def test_confirmed_run_cannot_be_taken_over_superseded_or_released(server, store, slot, app_connection):
     assert store.confirm(app_connection, "job", slot, "t1")
     server.sql(EXPIRE_LEASES)
@@ -113,7 +113,8 @@ def test_confirmed_run_cannot_be_taken_over_superseded_or_released(server, store
         newer = store.claim("job", slot + MS, "t3", "r")
         assert (newer.outcome, newer.run.slot) == ("overlap", slot)
         durations_s.append(time.monotonic() - started)
-    assert min(durations_s) < 0.5, "claims should not wait for the lock"
+    with deadline():
+        assert min(durations_s) < 0.5, "claims should not wait for the lock"
 
     overlapping = store.claim("job", slot + MS, "t4", "r", overlap="allow")
     assert (overlapping.outcome, overlapping.interrupted) == ("won", ())
@@ -274,7 +275,6 @@ def test_aborted_transaction_raises_the_drivers_error(operation, app_connection)
 
 
 @pytest.mark.release
-@pytest.mark.timing  # A takeover must happen within one of the freezes.
 def test_each_run_has_one_effect_although_runners_are_killed_and_frozen(server, store, effects):
     command = [sys.executable, "-m", crash_program.__name__, server.url()]
     result = subprocess.run(command, cwd=PROJECT_ROOT, capture_output=True, text=True, timeout=110)
@@ -286,5 +286,6 @@ def test_each_run_has_one_effect_although_runners_are_killed_and_frozen(server, 
     events = Counter(result.stdout.splitlines())
     for fault, point in itertools.product(crash_program.FAULT_SIGNALS, crash_program.FAULT_POINTS):
         assert events[f"{fault.name} {point}"], events
-    assert events["takeover"] > 10
-    assert events["confirm refused"]
+    with deadline():
+        assert events["takeover"] > 10
+        assert events["confirm refused"]

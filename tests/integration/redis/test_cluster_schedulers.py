@@ -9,6 +9,7 @@ import pytest
 from leaselib import Scheduler
 from tests.integration.redis.redis_schedulers import EventLog, ticking_schedulers
 from tests.support.claims import win
+from tests.support.deadlines import deadline
 from tests.support.redis_data import (
     EPOCH_KEY,
     job_on,
@@ -30,7 +31,6 @@ def assert_undisturbed(log, jobs):
         log.assert_ran_every_second(job)
 
 
-@pytest.mark.timing
 def test_unannounced_runs_are_taken_over_within_the_bound(cluster, connect):
     jobs = [job_on(cluster, node) for node in cluster.nodes]
     store = connect(cluster.url())
@@ -44,7 +44,8 @@ def test_unannounced_runs_are_taken_over_within_the_bound(cluster, connect):
             log.wait_for("success", round_number * len(jobs), attempt=2)
             for run in runs:
                 delay = store.get(run.job, run.slot).started_at - run.lease_end
-                assert delay.total_seconds() < 2 * heartbeat_s + 1
+                with deadline():
+                    assert delay.total_seconds() < 2 * heartbeat_s + 1
 
 
 @pytest.mark.parametrize("fault", ["kill another node", "freeze the epoch's node"])

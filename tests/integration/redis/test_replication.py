@@ -9,6 +9,7 @@ import pytest
 from leaselib import Every, StoreError
 from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
+from tests.support.deadlines import deadline
 from tests.support.redis_data import MILLISECOND, current_second, succeeds
 from tests.support.redis_servers import replica_of, wait_for_sync
 from tests.support.waiting import until
@@ -107,12 +108,12 @@ def test_probe_waits_for_replicas(primary, connect):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_replica_wait_is_limited_by_the_request_timeout(primary, connect):
     waiting = connect(primary.url(), wait_replicas=1, wait_timeout=60)
     started = time.monotonic()
     assert_transient(lambda: claim(waiting, current_second(), timeout=5), r"0 of 1 replicas .* within [23](\.\d+)? s")
-    assert time.monotonic() - started < 5
+    with deadline():
+        assert time.monotonic() - started < 5
 
 
 def test_replica_never_gives_a_definite_refusal(primary, store, replica, replication_link, connect):

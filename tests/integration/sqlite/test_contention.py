@@ -20,6 +20,7 @@ from tests.integration.sqlite.sqlite_files import (
     receive,
     slot,
 )
+from tests.support.deadlines import deadline
 from tests.support.history import liveness
 from tests.support.sql_stores import (
     background_load,
@@ -72,7 +73,6 @@ def _claimer(pipe, path):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_busy_processes_create_and_share_the_file_fairly(store, path):
     results = run_together(_claimer, path)
     assert len({result.epoch for result in results}) == 1
@@ -81,9 +81,11 @@ def test_busy_processes_create_and_share_the_file_fairly(store, path):
     assert {(run.slot, run.status) for run in store.runs("shared", 10**6)} == {(slot(n), "success") for n in wins}
     for result in results:
         assert len(store.runs(result.job, 10**6)) == len(result.durations_ms)
-        assert liveness.waits(result.durations_ms, max_ms=20_000, p99_ms=2_000) == []
+        with deadline():
+            assert liveness.waits(result.durations_ms, max_ms=20_000, p99_ms=2_000) == []
     shares = [len(result.durations_ms) for result in results]
-    assert min(shares) > statistics.mean(shares) / 5, shares
+    with deadline():
+        assert min(shares) > statistics.mean(shares) / 5, shares
 
 
 def _slow_writer(pipe, path):
@@ -97,13 +99,12 @@ def _slow_writer(pipe, path):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_slow_writers_share_the_file_fairly(path):
     shares = run_together(_slow_writer, path)
-    assert min(shares) > statistics.mean(shares) / 2, shares
+    with deadline():
+        assert min(shares) > statistics.mean(shares) / 2, shares
 
 
-@pytest.mark.timing
 def test_busy_threads_do_not_starve_heartbeats(path):
     def complete_run(worker, number):
         assert claim(store, f"job{worker}", slot(number), "token") == "won"
@@ -116,8 +117,9 @@ def test_busy_threads_do_not_starve_heartbeats(path):
         assert claim(store, "long", slot(0), "token") == "won"
         with background_load(complete_run, workers=12):
             durations_ms = repeat_for(1.5, heartbeat)
-    assert len(durations_ms) > 10
-    assert liveness.waits(durations_ms, max_ms=4_000, p99_ms=2_000) == []
+    with deadline():
+        assert len(durations_ms) > 10
+        assert liveness.waits(durations_ms, max_ms=4_000, p99_ms=2_000) == []
 
 
 def _lock_holder(pipe, path, seconds):
@@ -130,7 +132,6 @@ def _lock_holder(pipe, path, seconds):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_external_lock_delays_writes_but_not_reads(store, path):
     """A claim that waited uses the time at which it got the lock."""
     store.ping()
@@ -141,7 +142,10 @@ def test_external_lock_delays_writes_but_not_reads(store, path):
         with pytest.raises(StoreError, match="database is locked") as caught:
             claim(store, "job", slot(0), "token", timeout=0.3)
         assert caught.value.transient
-        assert 0.2 < time.monotonic() - started < 1.5
+        took_s = time.monotonic() - started
+        assert took_s > 0.2
+        with deadline():
+            assert took_s < 1.5
         queued = threading.Thread(target=claim, args=(store, "job", slot(0), "first"))
         queued.start()
         with pytest.raises(StoreError) as caught:

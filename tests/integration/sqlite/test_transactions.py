@@ -107,7 +107,6 @@ def test_finish_can_be_retried_after_a_rollback(db, run):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_heartbeats_resume_after_a_rolled_back_finish(store, db, run):
     def handler(ctx):
         write_effect(db, ctx, "ROLLBACK")
@@ -237,7 +236,6 @@ def test_loop_that_a_stop_ends_early_does_not_commit_half_of_its_work(store, db,
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_transaction_that_outlasts_the_lease_is_named_as_the_cause(store, db, caplog):
     messages = []
 

@@ -147,7 +147,7 @@ class Scenario:
 
     invariant: str
     run: Callable
-    marks = (*RELEASE_SYSTEM, pytest.mark.timing)
+    marks = RELEASE_SYSTEM
 
     def detects(self, bug, request):
         new_folder = request.getfixturevalue("tmp_path_factory").mktemp

@@ -1,11 +1,20 @@
 """Assertions about a cluster's complete journal."""
 
 from tests.support import history
+from tests.support.deadlines import deadline
 
 
 def assert_invariants(recorded, excused=()):
     """Assert that a history violates no invariant, except those whose IDs are excused."""
     violations = [violation for violation in history.check(recorded) if violation.id not in excused]
+    if all(violation.is_only_late for violation in violations):
+        with deadline():
+            _assert_none(violations)
+    else:
+        _assert_none(violations)
+
+
+def _assert_none(violations):
     first_of_each = {violation.id: violation for violation in reversed(violations)}
     examples = "\n".join(str(violation) for violation in first_of_each.values())
     assert not violations, f"{len(violations)} invariant violations, including:\n{examples}"

@@ -254,7 +254,7 @@ def _check_stop_duration(history: History) -> Iterator[Violation]:
             ended.setdefault(fact["pid"], fact["t"])
     for pid, deadline in deadlines.items():
         if ended.get(pid, -math.inf) > deadline:
-            yield Violation("L7", f"process {pid} stopped {ended[pid] - deadline:.2f} s too late")
+            yield Violation("L7", f"process {pid} stopped {ended[pid] - deadline:.2f} s too late", is_only_late=True)
 
 
 def _check_runner_names(history: History) -> Iterator[Violation]:

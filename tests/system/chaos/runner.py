@@ -29,6 +29,7 @@ from tests.support.cluster import (
     slots_between,
     wall_ms,
 )
+from tests.support.cluster.checks import unreported_slots
 from tests.support.history import liveness
 from tests.support.proxy import Proxy
 from tests.support.values import replace
@@ -260,7 +261,8 @@ def _check_recovery(result: Result, cluster: Cluster, healed: float, stalls: Sta
         took_s = first.get(job["name"])
         if took_s is None or took_s > allowed_s:
             shown = "never" if took_s is None else f"after {took_s:.2f} s"
-            problems.append(history.Violation("L2", f"{job['name']} ran again {shown}; limit {allowed_s:.2f} s"))
+            text = f"{job['name']} ran again {shown}; limit {allowed_s:.2f} s"
+            problems.append(history.Violation("L2", text, is_only_late=took_s is not None))
     result.slowest_s = max(first.values(), default=0.0)
     return problems
 
@@ -281,11 +283,12 @@ def _check_slots(facts: list[Fact], first_ms: int, last_ms: int) -> list[history
     """Check that short jobs start in every slot after recovery, except for a few reported skips."""
     problems = []
     for job in SHORT_JOBS:
+        slots = slots_between(job["every_ms"], first_ms, last_ms)
         try:
-            slots = slots_between(job["every_ms"], first_ms, last_ms)
             assert_all_started(facts, job["name"], slots, max_skipped=max(2, len(slots) // 10))
         except AssertionError as error:
-            problems.append(history.Violation("L1", str(error)))
+            is_each_reported = bool(slots) and not unreported_slots(facts, job["name"], slots)
+            problems.append(history.Violation("L1", str(error), is_only_late=is_each_reported))
     return problems
 
 

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from tests.support.cluster import Cluster
+from tests.support.deadlines import deadline
 from tests.system.chaos import lost_responses, plan, runner
 
 pytestmark = pytest.mark.system
@@ -25,18 +26,21 @@ SECONDS = 20.0
 @pytest.mark.timeout(150)
 @pytest.mark.parametrize("store", runner.STORES)
 @pytest.mark.slow
-@pytest.mark.timing
 def test_invariants_hold_under_faults_and_all_jobs_recover(store: str, effort: int, tmp_path: Path) -> None:
     result = runner.run(store, runner.DEFAULT_SEEDS[store], SECONDS * effort, tmp_path)
     print(result.summary)
-    result.raise_for_problems()
-    # Verify that the faults had an effect.
-    assert len(result.faults) >= 15 * effort, result.summary
+    assert all(problem.is_only_late for problem in result.problems), result.report()
+    with deadline():
+        result.raise_for_problems()
+    # Verify that the faults had an effect. A slow machine gets less done in the time.
+    with deadline():
+        assert len(result.faults) >= 15 * effort, result.summary
     recoveries = ("starts by takeover", "starts by hand-over", "events interrupted")
-    assert sum(result.counts[what] for what in recoveries) >= 1, result.summary
-    assert result.counts["stored one-offs"] >= 3, result.summary
-    assert result.counts["events lost"] >= 1, result.summary
-    assert result.counts["passed checks"] >= 500 * effort, result.summary
+    with deadline():
+        assert sum(result.counts[what] for what in recoveries) >= 1, result.summary
+        assert result.counts["stored one-offs"] >= 3, result.summary
+        assert result.counts["events lost"] >= 1, result.summary
+        assert result.counts["passed checks"] >= 500 * effort, result.summary
     assert result.counts["decisions"] >= 2 * result.counts["handler starts"] > 0, result.summary
 
 
@@ -60,7 +64,6 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("operation", lost_responses.OPERATIONS)
 @pytest.mark.release
-@pytest.mark.timing
 def test_lost_response_neither_loses_nor_repeats_a_run(server: tuple[str, str, Any], operation: str) -> None:
     store, url, process = server
     url = f"{url.partition('?')[0]}?namespace={uuid.uuid4().hex}"  # A retry must not find this try's run.

@@ -35,9 +35,7 @@ def _work(_in_tmp_path):
 
 
 @child_or_orphan
-@pytest.mark.parametrize(
-    ("fault", "lease"), [(signal.SIGKILL, "60"), pytest.param(signal.SIGSTOP, "2", marks=pytest.mark.timing)]
-)
+@pytest.mark.parametrize(("fault", "lease"), [(signal.SIGKILL, "60"), (signal.SIGSTOP, "2")])
 def test_crash_or_freeze(start_python, command, fault, lease):
     instance = start_python("-c", INSTANCE, command, lease, "abort")
     pids = started_pids()
@@ -45,7 +43,6 @@ def test_crash_or_freeze(start_python, command, fault, lease):
     wait_until_gone(pids)
 
 
-@pytest.mark.timing
 @child_or_orphan
 def test_stop_hands_over_once_they_are_gone_and_spares_other_processes(start_job, command):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, start_new_session=True) as bystander:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from leaselib import CommandError, SQLiteStore
+from tests.support.deadlines import deadline
 from tests.support.waiting import until
 from tests.system.commands.helpers import (
     FAMILY,
@@ -90,7 +91,6 @@ def test_outcome_of_a_command_that_finishes(start_job, handler, expected):
     assert (outcome(), Path("second").exists()) == (expected, False)
 
 
-@pytest.mark.timing
 def test_lease_is_renewed_while_a_command_finishes(start_job):
     with stopping(start_job, shell(WAIT), lease=2) as scheduler:
         lease_end = scheduler.store.runs("work")[0].lease_end.timestamp()
@@ -99,7 +99,6 @@ def test_lease_is_renewed_while_a_command_finishes(start_job):
     assert outcome() == "success"
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize(
     ("handler", "options", "expected"),
     [
@@ -119,7 +118,6 @@ def test_cancel_still_ends_it(start_job):
     assert outcome() == "failed"
 
 
-@pytest.mark.timing
 def test_lost_store_still_ends_it(start_job):
     with stopping(start_job, shell(STUBBORN), lease=2), blocked_store():
         wait_until_gone(started_pids())
@@ -127,13 +125,15 @@ def test_lost_store_still_ends_it(start_job):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_command_gets_most_of_the_timeout_and_then_time_to_clean_up(start_job):
     scheduler = start_job(shell(f"trap 'sleep 0.2; echo cleaned > log; exit' TERM; {FAMILY}"))
     pids = started_pids()
     started = time.monotonic()
     assert scheduler.stop(6)
-    assert 4.5 <= time.monotonic() - started < 6
+    took_s = time.monotonic() - started
+    assert took_s >= 4.5
+    with deadline():
+        assert took_s < 6
     assert (outcome(), read("log"), existing(pids)) == ("handed-over", "cleaned\n", [])
 
 
@@ -165,7 +165,6 @@ def test_crontab_command_finishes_after_a_stop_signal(start_crontab, name):
     assert (instance.wait(20), outcome()) == (0, "success")
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize(
     "ending",
     [

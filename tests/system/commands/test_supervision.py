@@ -49,7 +49,6 @@ def test_command_that_is_killed_for_memory_fails(start_job):
     assert "SIGKILL (status -9, possibly for lack of memory)" in run.error
 
 
-@pytest.mark.timing
 def test_command_outlives_its_first_lease_while_the_log_is_blocked(start_job, monkeypatch):
     monkeypatch.setattr("leaselib._subprocesses.output.OutputLog.write", lambda *_: until(lambda: read("done")))
     assert ended_run(start_job(shell("echo a; sleep 3; echo > done"), lease=2).store).status == "success"
@@ -64,7 +63,6 @@ def test_cancel_lets_children_clean_up(start_job):
     assert (read("log"), existing(pids)) == ("cleaned\n", [])
 
 
-@pytest.mark.timing
 def test_max_runtime_kills_a_command_that_ignores_sigterm(start_job):
     scheduler = start_job(shell(STUBBORN), max_runtime=1, lease=2)
     pids = started_pids()
@@ -73,7 +71,6 @@ def test_max_runtime_kills_a_command_that_ignores_sigterm(start_job):
     assert "max_runtime" in run.error
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize("command", [STUBBORN, f"trap 'exit 0' TERM; {FAMILY}"])
 def test_stop_hands_over_within_its_timeout(start_job, command):
     scheduler = start_job(shell(command))
@@ -98,7 +95,6 @@ def test_hand_over_waits_for_a_command_of_another_thread(start_job):
     assert existing(pids) == []
 
 
-@pytest.mark.timing
 def test_lost_store_kills_the_command_and_leaves_the_run_for_takeover(start_job):
     scheduler = start_job(shell(STUBBORN), lease=2)
     pids = started_pids()

@@ -184,9 +184,8 @@ CELLS_ON_EACH_COMMIT = [
 
 def cell(*values):
     words = [{True: "busy", False: "idle"}.get(value, value) for value in values]
-    is_rushed = HOSTS[values[0]].work_left_s < 1  # Its stop timeout is only a second or two.
     marks = [] if values in CELLS_ON_EACH_COMMIT else [pytest.mark.release]
-    return pytest.param(*values, id="-".join(words).replace(" ", "_"), marks=marks + [pytest.mark.timing] * is_rushed)
+    return pytest.param(*values, id="-".join(words).replace(" ", "_"), marks=marks)
 
 
 START_CELLS = [

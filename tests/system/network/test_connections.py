@@ -106,7 +106,6 @@ def test_postgres_probes_our_own_sessions_but_not_those_of_a_pooler(network, pos
     until(probed_within_a_minute, "the server's keepalive timer")
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize("kind", STORES)
 def test_silent_addresses_leave_time_for_the_last_one(network, url, connect, enter):
     resolver = enter(fake_resolver())

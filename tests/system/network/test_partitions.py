@@ -11,7 +11,6 @@ from tests.support.waiting import until
 pytestmark = [
     pytest.mark.system,
     pytest.mark.release,
-    pytest.mark.timing,
     pytest.mark.parametrize("kind", ["redis", "postgres"]),
 ]
 

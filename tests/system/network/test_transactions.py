@@ -12,7 +12,7 @@ from tests.support.claims import due, win
 from tests.support.postgres_servers import pgbouncer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timing]
+pytestmark = [pytest.mark.system, pytest.mark.release]
 
 DETECTION_S = 30
 SLACK_S = 10

@@ -14,6 +14,7 @@ import pytest
 
 from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
+from tests.support.deadlines import deadline
 from tests.support.redis_data import MILLISECOND, assert_permanent, scan
 from tests.support.redis_stand_ins import command_filter
 from tests.support.waiting import until
@@ -65,7 +66,8 @@ def repeating(call, threads=1):
 def assert_times_out(call, timeout):
     started = time.monotonic()
     assert_transient(lambda: call(timeout=timeout))
-    assert time.monotonic() - started < timeout + TIMEOUT_SLACK_S
+    with deadline():
+        assert time.monotonic() - started < timeout + TIMEOUT_SLACK_S
 
 
 def test_operation_is_one_command_unless_it_must_discover_keys(server, connect):
@@ -95,7 +97,6 @@ def test_flushed_script_is_sent_again(server, store):
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_calls_to_a_frozen_server_time_out(server, store, connect):
     run = win(store, due(store), lease=1)
     unconnected = connect(server.url())
@@ -108,7 +109,6 @@ def test_calls_to_a_frozen_server_time_out(server, store, connect):
     assert store.heartbeat("job", run.slot, run.token, 30), "the lease expired, but was not taken over"
 
 
-@pytest.mark.timing
 def test_either_renewal_or_takeover_wins_after_a_freeze(server, store):
     run = win(store, due(store), lease=0.5)
     threads_before = set(threading.enumerate())
@@ -129,7 +129,6 @@ def test_either_renewal_or_takeover_wins_after_a_freeze(server, store):
     assert renewed == (store.get("job", run.slot).attempt == 1)
 
 
-@pytest.mark.timing
 @pytest.mark.parametrize(
     "url",
     ["redis://:pw@{0}", "rediss://{0}", "redis+sentinel://{0},{0}/jobs", "redis+cluster://{0},{0}", "redis://{0}/3"],

@@ -41,7 +41,6 @@ def test_slow_lookup_times_out_and_its_result_serves_the_retry(named_store, reso
 
 
 @pytest.mark.slow
-@pytest.mark.timing
 def test_reconnects_while_the_name_servers_are_silent(named_url, resolver, connect):
     store = connect(named_url)
     epoch = store.ping().epoch

@@ -8,6 +8,7 @@ import pytest
 
 from leaselib import StoreError
 from tests.support.claims import assert_transient, claim, due, win
+from tests.support.deadlines import deadline
 from tests.support.ports import free_port
 from tests.support.proxy import Proxy
 from tests.support.redis_servers import RedisServer, knows_replica, replica_of, sentinel, wait_for_sync
@@ -101,7 +102,6 @@ def test_unknown_master_and_unreachable_sentinels_are_transient_errors(server, c
 
 
 @pytest.mark.release
-@pytest.mark.timing
 def test_frozen_sentinel_is_skipped_and_then_tried_last(primary, connect):
     with sentinel(primary) as frozen, sentinel(primary) as healthy:
         frozen.freeze()
@@ -110,4 +110,5 @@ def test_frozen_sentinel_is_skipped_and_then_tried_last(primary, connect):
         store.close()
         started = time.monotonic()
         assert store.ping(timeout=30)  # Asking the frozen sentinel first would take 10 seconds.
-        assert time.monotonic() - started < 5
+        with deadline():
+            assert time.monotonic() - started < 5
