@@ -1,16 +1,60 @@
-"""The pool of connections for direct calls to a store."""
+"""The pool of connections for direct calls to a store.
+
+Calls take turns. That alone would make every round trip four times as long for 16 threads on four connections, so a
+call that only reads also sends the reads that are waiting. Writes are never shared: if their sender were interrupted,
+nobody would know whether they had been executed.
+
+The pool has no mutex, because a signal handler could interrupt its holder, and one created before gevent's patching
+would block every greenlet. Each change to the shared state is a single atomic operation on a list or dict instead.
+"""
 
 from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
 
-from leaselib._model.requests import AnyRequest, RawResponse
+from leaselib._model.requests import AnyRequest, RawResponse, is_read
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Connection, Deadline
 
 MAX_IDLE_CONNECTIONS = 4
+MAX_PASSENGERS = 24
+"""How many waiting calls another may take along. This bounds how much they can delay it."""
+RECHECK_S = 0.25
+"""How often a waiting call looks for a free connection out of turn. A signal handler may hold up the call ahead."""
+
+
+class _Call:
+    """One thread's batch, from its arrival at the pool until it has its responses.
+
+    Attributes:
+        is_passenger: Whether another call is sending this batch.
+        responses: The responses, once that call has delivered them.
+    """
+
+    def __init__(self, requests: Sequence[AnyRequest], timeout: float) -> None:
+        self.requests = requests
+        self.deadline = Deadline(timeout)
+        self.is_passenger = False
+        self.responses: list[RawResponse | StoreError] | None = None
+        self._asleep = threading.Lock()  # Unlike an Event, a bare lock is safe to release in a signal handler.
+        self._asleep.acquire()
+
+    def only_reads(self) -> bool:
+        """Return whether it is harmless to send the batch twice."""
+        return all(map(is_read, self.requests))
+
+    def sleep(self, seconds: float) -> bool:
+        """Wait for `wake`, which may already have been called. Return False if the time ran out first."""
+        return self._asleep.acquire(timeout=seconds)
+
+    def wake(self) -> None:
+        """End the current or the next `sleep`."""
+        with suppress(RuntimeError):  # It has been woken already.
+            self._asleep.release()
 
 
 class ConnectionPool:
@@ -21,8 +65,9 @@ class ConnectionPool:
     """
 
     def __init__(self, max_connections: int) -> None:
-        self._max_connections = max_connections
-        self._permits = threading.Semaphore(max_connections or sys.maxsize)
+        self._max_connections = max_connections or sys.maxsize
+        self._sending: dict[_Call, None] = {}  # Both are ordered sets. Iterate only over copies of them.
+        self._waiting: dict[_Call, None] = {}
         self.max_idle = MAX_IDLE_CONNECTIONS
         self.idle: list[Connection] = []  # The last one is used next.
         self._last_working: Connection | None = None
@@ -35,34 +80,18 @@ class ConnectionPool:
         Raises:
             StoreError: No connection became available within `timeout` seconds.
         """
-        deadline = Deadline(timeout)
-        if not self._permits.acquire(timeout=deadline.left()):
-            raise StoreError(
-                f"All {self._max_connections} connections were in use for {timeout:.3g} s. "
-                "If the server is healthy, raise max_connections.",
-                transient=True,
-            )
+        call = _Call(requests, timeout)
         try:
-            connection = self._take_idle()
-            if connection is None:
-                connection = connect()
-            try:
-                responses = connection.execute(requests, deadline.left())
-            except BaseException:
-                connection.close()  # An interrupted connection may still have a response pending.
-                raise
-            # Prefer the connection that worked last, even if it has broken since and must reconnect. The server may be
-            # refusing any further one, and after a failover the other idle ones are stale.
-            if responses and not isinstance(responses[0], StoreError):
-                self._last_working = connection
-            if connection is self._last_working:
-                self.idle.append(connection)
-            else:
-                self.idle.insert(0, connection)
-            self.shrink(self.max_idle)
-            return responses
+            if self._waiting or not self._start_sending(call):
+                self._wait(call)
+            if call.responses is not None:
+                return call.responses
+            if self._waiting and call.only_reads():
+                return self._send_with_passengers(connect, call)
+            return self._send(connect, requests, call.deadline)
         finally:
-            self._permits.release()
+            self._sending.pop(call, None)
+            self._wake_next()
 
     def shrink(self, size: int) -> None:
         """Close idle connections until at most `size` remain."""
@@ -71,8 +100,100 @@ class ConnectionPool:
             if connection is not None:
                 connection.close()
 
+    def _start_sending(self, call: _Call) -> bool:
+        """Reserve a connection for a call, and return whether one was free."""
+        self._sending[call] = None
+        if call in list(self._sending)[: self._max_connections]:
+            return True
+        del self._sending[call]
+        return False
+
+    def _wait(self, call: _Call) -> None:
+        """Wait until the call has reserved a connection, or another has delivered its responses."""
+        try:
+            self._waiting[call] = None
+            while True:
+                self._wake_next()
+                left_s = call.deadline.left()
+                was_woken = call.sleep(min(left_s, RECHECK_S))
+                if call.responses is not None:
+                    return
+                if not was_woken:
+                    if left_s <= RECHECK_S:
+                        raise self._exhausted_error(call)
+                    call.is_passenger = False  # Its sender may be stuck, and reading twice is harmless.
+                    if left_s < call.deadline.seconds / 2:
+                        # Go to the back. Otherwise an overloaded pool would serve only calls with no time left.
+                        self._waiting[call] = self._waiting.pop(call)
+                if not call.is_passenger and self._start_sending(call):
+                    return
+        finally:
+            self._waiting.pop(call, None)
+
+    def _queue(self) -> Iterator[_Call]:
+        """Iterate in order over the calls that nobody is sending."""
+        return (call for call in list(self._waiting) if not call.is_passenger and call not in self._sending)
+
+    def _wake_next(self) -> None:
+        """Wake a waiting call for each free connection. It reserves the connection itself, so none can be lost."""
+        free = self._max_connections - len(self._sending)
+        if self._waiting and free > 0:
+            for call in islice(self._queue(), free):
+                call.wake()
+
+    def _send_with_passengers(self, connect: Callable[[], Connection], call: _Call) -> list[RawResponse | StoreError]:
+        """Send a call's reads together with those that are waiting. A passenger that fails keeps its turn."""
+        passengers = list(islice(filter(_Call.only_reads, self._queue()), MAX_PASSENGERS))
+        try:
+            requests = list(call.requests)
+            for passenger in passengers:
+                passenger.is_passenger = True
+                requests += passenger.requests
+            responses = iter(self._send(connect, requests, call.deadline))
+            own_responses = list(islice(responses, len(call.requests)))
+            for passenger in passengers:
+                share = list(islice(responses, len(passenger.requests)))
+                has_failed = any(isinstance(response, StoreError) for response in share)
+                if not has_failed:  # The cause of an error may be the sender's, such as its shorter timeout.
+                    passenger.responses = share
+                    passenger.wake()
+            return own_responses
+        finally:
+            for passenger in passengers:
+                if passenger.responses is None:
+                    passenger.is_passenger = False
+
+    def _send(
+        self, connect: Callable[[], Connection], requests: Sequence[AnyRequest], deadline: Deadline
+    ) -> list[RawResponse | StoreError]:
+        connection = self._take_idle()
+        if connection is None:
+            connection = connect()
+        try:
+            responses = connection.execute(requests, deadline.left())
+        except BaseException:
+            connection.close()  # An interrupted connection may still have a response pending.
+            raise
+        # Prefer the connection that worked last, even if it has broken since and must reconnect. The server may be
+        # refusing any further one, and after a failover the other idle ones are stale.
+        if responses and not isinstance(responses[0], StoreError):
+            self._last_working = connection
+        if connection is self._last_working:
+            self.idle.append(connection)
+        else:
+            self.idle.insert(0, connection)
+        self.shrink(self.max_idle)
+        return responses
+
     def _take_idle(self, position: int = -1) -> Connection | None:
         try:
-            return self.idle.pop(position)  # A single pop is atomic, so the list needs no lock.
+            return self.idle.pop(position)
         except IndexError:
             return None
+
+    def _exhausted_error(self, call: _Call) -> StoreError:
+        return StoreError(
+            f"All {self._max_connections} connections were in use for {call.deadline.seconds:.3g} s. "
+            "If the server is healthy, raise max_connections.",
+            transient=True,
+        )

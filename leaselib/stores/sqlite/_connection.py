@@ -22,7 +22,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import READ_REQUESTS, AnyRequest, Ping, RawResponse
+from leaselib._model.requests import AnyRequest, RawResponse, is_read
 from leaselib._util import clock
 from leaselib.errors import StoreError
 from leaselib.stores._reindex import IndexedJob
@@ -193,8 +193,3 @@ class SQLiteConnection:
             with suppress(sqlite3.Error):  # Closing keeps the write lock for as long as a traceback holds a cursor.
                 file.db.execute("ROLLBACK")
             self._handle.close()
-
-
-def is_read(request: AnyRequest) -> bool:
-    """Return whether a request needs no write transaction."""
-    return type(request) in READ_REQUESTS or (isinstance(request, Ping) and not request.write)
