@@ -43,9 +43,9 @@ class _Call:
         self._asleep = threading.Lock()  # Unlike an Event, a bare lock is safe to release in a signal handler.
         self._asleep.acquire()
 
-    def only_reads(self) -> bool:
-        """Return whether it is harmless to send the batch twice."""
-        return all(map(is_read, self.requests))
+    def can_share(self) -> bool:
+        """Return whether it is harmless to send the batch twice. A patient deadline needs its own thread's replies."""
+        return not self.deadline.is_patient and all(map(is_read, self.requests))
 
     def sleep(self, seconds: float) -> bool:
         """Wait for `wake`, which may already have been called. Return False if the time ran out first."""
@@ -86,7 +86,7 @@ class ConnectionPool:
                 self._wait(call)
             if call.responses is not None:
                 return call.responses
-            if self._waiting and call.only_reads():
+            if self._waiting and call.can_share():
                 return self._send_with_passengers(connect, call)
             return self._send(connect, requests, call.deadline)
         finally:
@@ -143,7 +143,7 @@ class ConnectionPool:
 
     def _send_with_passengers(self, connect: Callable[[], Connection], call: _Call) -> list[RawResponse | StoreError]:
         """Send a call's reads together with those that are waiting. A passenger that fails keeps its turn."""
-        passengers = list(islice(filter(_Call.only_reads, self._queue()), MAX_PASSENGERS))
+        passengers = list(islice(filter(_Call.can_share, self._queue()), MAX_PASSENGERS))
         try:
             requests = list(call.requests)
             for passenger in passengers:

@@ -9,6 +9,7 @@ import pytest
 
 from leaselib import StoreError
 from leaselib._model.requests import GetRun, Ping, Purge
+from leaselib._util.patience import Patience
 from leaselib.stores import _pool
 from leaselib.stores._pool import ConnectionPool
 from tests.support.waiting import until
@@ -111,6 +112,20 @@ def test_read_does_not_join_a_batch_that_was_sent_before_it_began(server):
     answer(["stale"])
     server.receive("job")(["fresh"])
     assert later.result() == ["fresh"]
+
+
+def test_patient_read_is_sent_by_its_own_thread_so_that_slow_replies_extend_its_deadline(server):
+    def read_patiently():
+        with Patience():
+            return server.call(read("patient"))
+
+    free = server.occupy()
+    server.enqueue(read("a"))
+    server.threads.submit(read_patiently)
+    until(lambda: len(server.pool._waiting) == 2, "the patient call to wait")
+    free()
+    server.receive("a")()
+    server.receive("patient")()
 
 
 def test_number_of_passengers_is_limited(server, monkeypatch):
