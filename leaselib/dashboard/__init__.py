@@ -32,6 +32,10 @@ def dashboard(
 
     The dashboard has no login. Restrict access to it in your application or reverse proxy.
 
+    Some forms need `authorize` to allow two actions: `run` and `rerun` for any Rerun, `purge` and `dismiss` for any
+    Dismiss, `run` and `reschedule` for Move to now, and `purge` and `delete` for Delete job. Stop the repair needs
+    `cancel`. A form for many jobs leaves out those that are denied.
+
     Args:
         store: A store or its URL.
         authorize: A function `authorize(environ, action, job)` that returns the user's name for the audit log, or a

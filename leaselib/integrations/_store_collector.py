@@ -24,6 +24,34 @@ class StoreCollector(Collector):
 
     If the store fails or hangs, the scrape still succeeds and `leaselib_store_up` is 0.
 
+    All instances report the same values, so aggregate them with `max`. The metrics of jobs in code begin with
+    `leaselib_job_`, and those of stored jobs with `leaselib_handler_`. Both have the label `job_name`.
+
+    - `leaselib_job_last_success_timestamp_seconds`: Time of the last success among the latest 100 runs.
+    - `leaselib_job_success_due_timestamp_seconds`: When the next success is expected at the latest: the second slot
+      after the last success, plus that run's duration. It is absent for removed jobs.
+    - `leaselib_job_overdue`, `leaselib_job_blocked`, `leaselib_job_paused`: 1 if the job is in that state.
+    - `leaselib_job_failed`: 1 if the run that ended last did not succeed.
+    - `leaselib_job_lost_slots`: The job's recorded lost slots if it lost one in the last hour, otherwise 0.
+    - `leaselib_job_unfinished_runs`: Runs that are active or awaiting a takeover.
+    - `leaselib_handler_instances`: Live instances that have the handler.
+    - `leaselib_handler_paused`: 1 if the handler is paused.
+    - `leaselib_handler_waiting_jobs`: Stored jobs with a slot that is due or still to come, up to 10,000.
+    - `leaselib_handler_due_jobs`: Stored jobs that are due and have not started, up to 10,000.
+    - `leaselib_handler_oldest_due_age_seconds`: How long the oldest due job has waited, or 0.
+    - `leaselib_handler_running_jobs`, `leaselib_handler_overdue_jobs`, `leaselib_handler_blocked_jobs`: Stored jobs in
+      that state.
+    - `leaselib_handler_failed_jobs`: Stored jobs whose last run did not succeed, or whose only slot was lost.
+    - `leaselib_handler_lost_slots`: Lost slots of the stored jobs that lost one in the last hour.
+    - `leaselib_instances`: Live instances.
+    - `leaselib_cluster_workers`, `leaselib_cluster_busy_workers`: The threads of all live instances, as of their last
+      reports.
+    - `leaselib_store_up`: 0 if the store could not be read within 5 seconds. The other store metrics are then absent.
+    - `leaselib_store_read_seconds`: Duration of the read.
+
+    A scrape counts at most 1,000 each of the stored jobs that have failed, are running or have lost slots, and 200
+    overdue jobs per handler.
+
     Args:
         store: The store to read.
         registry: The registry that this collector adds itself to.

@@ -23,6 +23,25 @@ __all__ = ["StoreCollector", "observe"]
 def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, read_store: bool = True) -> None:
     """Export metrics about this instance's runs and about the jobs in its store.
 
+    `StoreCollector` lists the metrics of the store. Each instance also counts its own activity, with the labels in
+    parentheses. The `reason` labels are those of `Event`.
+
+    - `leaselib_runs_total` (`job_name`, `status`): Runs that ended as `success`, `failed` or `interrupted`.
+    - `leaselib_run_duration_seconds` (`job_name`): Histogram of handler durations.
+    - `leaselib_run_start_delay_seconds` (`job_name`): Histogram of the time from slot to start, excluding takeovers,
+      hand-overs and manual runs.
+    - `leaselib_run_starts_total` (`job_name`, `reason`): Attempts started.
+    - `leaselib_runs_lost_total` (`job_name`, `reason`): Leases that this instance lost.
+    - `leaselib_runs_exhausted_total` (`job_name`): Runs that this instance closed because they had used up
+      `max_attempts`.
+    - `leaselib_slots_skipped_total` (`job_name`, `reason`): Slots that did not run. One instance counts a lost slot,
+      but several may count a skipped one.
+    - `leaselib_store_errors_total` (`reason`): Store problems, each counted when it begins.
+    - `leaselib_store_call_seconds`: Summary of store request latency.
+    - `leaselib_workers`, `leaselib_busy_workers`: This instance's `max_workers`, and how many of its threads are
+      running a handler.
+    - `leaselib_scheduler_stalled`: 1 if `Health.stalled` is set.
+
     Args:
         scheduler: The scheduler to observe.
         registry: The registry that receives the metrics. Each scheduler needs its own.
