@@ -14,7 +14,6 @@ M = TypeVar("M", bound=Callable[..., Any])
 _USAGE = {
     "add": "add() is not a decorator. Call add(function, Every(minutes=5)), or decorate with every(), cron() or at().",
     "at": "at() needs a time, as in @scheduler.at('2030-01-31 09:00').",
-    "handler": "handler() needs a name, as in @scheduler.handler('name').",
     "on": "on() needs the name of an event, as in @scheduler.on('failed').",
     "on_problem": "on_problem needs a function. As a decorator, write it without parentheses: @scheduler.on_problem",
 }

@@ -1,6 +1,7 @@
 """What leaselib knows about Django, whether or not the project uses `leaselib.integrations.django`.
 
 - `commands` recognizes management commands and tests.
+- `transactions` finds the open `atomic()` block, which `enqueue` follows.
 - `connections` closes the database and cache connections that a call has opened.
 - `async_orm` does the same for the thread in which the async ORM runs a call's queries.
 - `reset` clears what a call has left on a third-party backend's connection, and keeps other packages' `wrappers`.

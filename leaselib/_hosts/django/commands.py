@@ -6,9 +6,7 @@ import sys
 import threading
 from importlib import import_module
 from types import ModuleType
-from typing import Any
 
-from leaselib._hosts.internals import best_effort
 from leaselib._hosts.stack import current_stack, function_of, loaded_module, thread_stack
 from leaselib.errors import ConfigurationError
 
@@ -75,18 +73,3 @@ def serves_requests(sender: type) -> bool:
         packages = [base.__module__.split(".")[:2] for base in sender.__mro__]
         return ["django", "core"] in packages and ["django", "test"] not in packages
     return issubclass(sender, (wsgi_handler, asgi_handler))
-
-
-def commit_callbacks(connection: Any) -> list[Any] | None:
-    """Return the list in which a connection keeps its `on_commit` callbacks, or None if that is unknown."""
-    with best_effort("Django", "roll back the changes that a test makes to jobs"):
-        callbacks: list[Any] = connection.run_on_commit
-        return callbacks
-    return None
-
-
-def is_in_atomic_block(connection: Any) -> bool:
-    """Return whether a connection is known to be inside `transaction.atomic()`."""
-    with best_effort("Django", "roll back the changes that a test makes to jobs"):
-        return bool(connection.in_atomic_block)
-    return False

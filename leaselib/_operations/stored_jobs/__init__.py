@@ -4,6 +4,9 @@
 | --- | --- |
 | `editing` | Put and delete jobs. Start here |
 | `put_planning` | Decide how a put or a deletion changes the record, without I/O |
+| `enqueuing` | Put a one-off under a new name, in or after the caller's transaction |
+| `rollbacks` | Delete the jobs that a Django test has enqueued |
+| `open_transactions` | Warn about a put that can outrun Django's commit |
 | `deleting` | Write deletions, and name the missing work that goes with them |
 | `job_search` | Read jobs back, and find them |
 | `later_tries` | End the tries of a one-off that is cancelled |

@@ -20,9 +20,10 @@ from leaselib._operations.settling import Settler, log_warnings
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, is_locked
 from leaselib._operations.stored_jobs import put_planning
 from leaselib._operations.stored_jobs.deleting import Deletion
+from leaselib._operations.stored_jobs.open_transactions import can_outrun_commit, warn_if_in_transaction
 from leaselib._operations.updates import Change, Result, update_jobs, write_changes
 from leaselib._util.suggestions import invoked_as, suggest_command
-from leaselib._util.validation import Duration, check_bool, check_name, duration_ms
+from leaselib._util.validation import Duration, check_bool, check_name, could_name_job, duration_ms
 from leaselib.errors import ConfigurationError, LeaselibError
 from leaselib.schedules import At, Schedule
 
@@ -38,7 +39,10 @@ class Put:
         created_ms: The store's time, if the name was unused.
         was_written: Whether the job counts as changed although the plan had nothing to write. Either the response to
             this call's write was lost, or a concurrent call has stored the same one-off.
+        starts_soon: Whether the change lets the job start before a request's transaction may have ended.
     """
+
+    warns_about_transaction = True
 
     def __init__(
         self,
@@ -54,10 +58,12 @@ class Put:
         **options: Any,
     ) -> None:
         self.name = check_name("job name", name)
+        self.handler = handler
         self.schedule = schedule
         self.warnings: list[str] = []
         self.created_ms: int | None = None
         self.was_written = False
+        self.starts_soon = False
         self._store = store
         self._definition = validate_definition(handler, schedule, kwargs, options)
         self._retention_ms = duration_ms("retention", retention, min_ms=0)
@@ -140,6 +146,7 @@ class Put:
         self.warnings = put_planning.put_warnings(state, definition, self.schedule)
         pause = self._plan_pause(state, now_ms)
         edit = put_planning.plan_put(state, definition, self._retention_ms, self._version, now_ms, self.schedule)
+        self.starts_soon = edit is not None and not self._paused and can_outrun_commit(self.schedule, edit, now_ms)
         if edit is None or pause is None:
             return edit or pause
         return Change(edit.changes | pause.changes, edit.expected | pause.expected)
@@ -225,6 +232,8 @@ class StoredJobs:
                 put.log_period_warning()
             if put.warnings and not isinstance(result, LeaselibError):
                 log_warnings(put.name, put.warnings)
+            if result is True and put.starts_soon and put.warns_about_transaction and self._connection is None:
+                warn_if_in_transaction(self._store, put.handler)
         if self._store.sharded:
             # The caller may be repeating a put that has not reached the index shard. An empty update indexes it again.
             unchanged = [UpdateJobMetadata.of(name, {}) for name, result in results.items() if result is False]
@@ -270,7 +279,8 @@ class StoredJobs:
                 )
             return deletion.plan(state, now_ms)
 
-        check_name("job name", name)
+        if not could_name_job(name):
+            return False
         outcome = deletion.write({name: plan})[name]
         if isinstance(outcome, LeaselibError):
             raise outcome

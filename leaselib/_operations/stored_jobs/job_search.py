@@ -21,7 +21,7 @@ from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib._util.logs import get_logger
 from leaselib._util.timeparse import to_datetime
-from leaselib._util.validation import check_choice, check_name
+from leaselib._util.validation import check_choice, check_name, could_name_job
 from leaselib.errors import StoreError
 from leaselib.schedules import parse_schedule
 
@@ -48,7 +48,9 @@ class _Moment(NamedTuple):
 
 def get_job(store: Storage, name: str, *, timeout: float, connection: Any) -> StoredJob | None:
     """Return a stored job, or None if there is none of that name."""
-    (state,), moment = _read(store, (check_name("job name", name),), timeout, connection)
+    if not could_name_job(name):
+        return None
+    (state,), moment = _read(store, (name,), timeout, connection)
     if isinstance(state, StoreError):
         raise state
     return _to_stored_job(state, moment) if state.facts.is_stored else None

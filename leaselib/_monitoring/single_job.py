@@ -1,0 +1,44 @@
+"""Read the view of one job in few round trips, for a page that polls it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from leaselib._model.entries import EntryKind, handler_pauses, progress_by_run
+from leaselib._model.fleet import Fleet
+from leaselib._model.records import JobState
+from leaselib._model.requests import GetJobStates, ListEntries, Ping, Request
+from leaselib._monitoring.overview import build_views
+from leaselib._monitoring.views import JobView
+from leaselib._util.clock import to_ms
+from leaselib.stores import COUNTED_RUNS, DEFAULT_TIMEOUT_S, Store
+
+
+def read_view(store: Store, name: str, timeout: float = DEFAULT_TIMEOUT_S) -> JobView | None:
+    """Return what `overview` does for a name, or None if there is no such job.
+
+    This takes one round trip, and up to two more for a job that has failed runs.
+    """
+    reads: list[Request[Any]] = [
+        GetJobStates((name,), COUNTED_RUNS),
+        ListEntries(EntryKind.PROGRESS),  # Only unfinished runs have an entry.
+        ListEntries(EntryKind.INSTANCES),
+        ListEntries(EntryKind.HANDLER_PAUSES),
+        Ping(),
+    ]
+    (state,), progress, reports, pauses, pong = store.send_requests(reads, timeout)
+    if isinstance(state, JobState) and not _exists(store, state):
+        return None
+    now_ms = to_ms(pong.now)
+    fleet = Fleet(store._build_instances(reports, now_ms, timeout), handler_pauses(pauses))
+    (view,) = build_views(
+        store, {name: state}, fleet, progress_by_run(progress), pong.now, now_ms, timeout, with_failed_slots=True
+    )
+    return view
+
+
+def _exists(store: Store, state: JobState) -> bool:
+    """Return whether a job is defined, or has runs and was not deleted. Early releases stored no definitions."""
+    if state.facts.is_defined or store._local_jobs.get(state.job) is not None:
+        return True
+    return state.newest is not None and not state.facts.is_unlisted

@@ -1,0 +1,112 @@
+"""Store a one-off under a new name, so that it cannot start before the caller's transaction has committed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from leaselib._config.options import OPTION_NAMES, STORABLE_OPTIONS
+from leaselib._hosts.django import transactions
+from leaselib._model.records import JobState
+from leaselib._operations.storage import Storage
+from leaselib._operations.stored_jobs.editing import Put, StoredJobs
+from leaselib._operations.stored_jobs.rollbacks import TestCaseRollbacks
+from leaselib._operations.updates import Change
+from leaselib._util import randomness
+from leaselib._util.clock import from_ms
+from leaselib._util.foreign_options import unknown_enqueue_option
+from leaselib._util.validation import MAX_NAME_LENGTH, Duration, check_name, duration_ms
+from leaselib.errors import ConfigurationError, StoreError
+from leaselib.schedules import At
+
+_PARAMETERS = ("kwargs", "delay", "retention", "connection", "using")
+
+
+class NewOneOff(Put):
+    """The validated arguments of one `enqueue` call. Its time is taken from the store's clock when it is stored."""
+
+    warns_about_transaction = False
+
+    def __init__(
+        self,
+        store: Storage,
+        handler: str,
+        kwargs: Mapping[str, Any] | None,
+        delay: Duration,
+        retention: Duration,
+        options: Mapping[str, Any],
+    ) -> None:
+        self._delay_ms = duration_ms("delay", delay, min_ms=0)
+        suffix = f":{randomness.SYSTEM.token()}"
+        name = check_name("handler", handler)[: MAX_NAME_LENGTH - len(suffix)] + suffix
+        super().__init__(store, name, handler, At(from_ms(0)), kwargs, retention, **options)
+
+    def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
+        if state.metadata:
+            return None  # The response to this call's own write was lost, and the job has been edited since.
+        self.schedule = At(from_ms(now_ms + self._delay_ms))
+        self._definition = self._definition._replace(schedule=self.schedule.describe())
+        return super().plan_edit(state, now_ms)
+
+
+def check_option_names(options: Mapping[str, Any]) -> None:
+    """Refuse the keywords that `enqueue` lacks, including those that only `put_job` takes."""
+    for name in options:
+        if name not in OPTION_NAMES:
+            raise unknown_enqueue_option(name, (*_PARAMETERS, *STORABLE_OPTIONS))
+
+
+def enqueue(
+    store: Storage,
+    job: NewOneOff,
+    *,
+    connection: Any,
+    using: str | None,
+    timeout: float,
+    on_visible: Callable[[], None],
+    rollbacks: TestCaseRollbacks,
+) -> None:
+    """Store a job now, in a transaction or after a commit. Call `on_visible` when instances may be able to see it."""
+
+    def put(in_transaction_of: Any = None) -> None:
+        StoredJobs(store, connection=in_transaction_of, timeout=timeout).put(job)
+        on_visible()
+
+    atomic = transactions.first_atomic_connection(_deciding_databases(store, connection, using))
+    if atomic is None:
+        put(connection)
+    elif transactions.is_in_test_case(atomic):
+        put(connection)
+        rollbacks.on_rollback(atomic, partial(StoredJobs(store, connection=None, timeout=timeout).delete, job.name))
+    elif connection is not None or atomic.alias == store._django_database:
+        put(atomic if connection is None else connection)
+        if transactions.commits_at_exit(atomic):
+            atomic.on_commit(on_visible)
+    elif transactions.commits_at_exit(atomic):
+        atomic.on_commit(lambda: _put_after_commit(job, put))
+    else:
+        put()  # Autocommit is off, so Django would not call back at the commit.
+
+
+def _deciding_databases(store: Storage, connection: Any, using: str | None) -> list[str]:
+    """Return the aliases of the Django databases whose transaction the job follows, in order of preference."""
+    if using is None:
+        return [store._django_database or transactions.DEFAULT_ALIAS, transactions.DEFAULT_ALIAS]
+    if connection is not None:
+        raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")
+    return [transactions.check_alias(using)]
+
+
+def _put_after_commit(job: NewOneOff, put: Callable[[], None]) -> None:
+    """Store a job whose caller has moved on, so that only the error can say which work is affected."""
+    try:
+        put()
+    except StoreError as error:
+        raise StoreError(
+            f"The transaction has committed, but job {job.name!r} of handler {job.handler!r} may not be stored, and "
+            "Django skips the transaction's later on_commit callbacks, including those of enqueue(). If view() does "
+            f"not find the job, enqueue it again. {error}",
+            transient=error.transient,
+            job=job.name,
+        ) from error

@@ -1,0 +1,41 @@
+"""Warn about a job that is put beside Django's open transaction, and can start before the commit."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from leaselib._hosts.django import transactions
+from leaselib._operations.storage import Storage
+from leaselib._operations.updates import Change
+from leaselib._util.logs import get_logger
+from leaselib.schedules import At, Schedule
+
+SLOW_REQUEST_MS = 10_000
+"""How long a transaction is assumed to stay open at most. A later job, as for debouncing, gets no warning."""
+
+_log = get_logger("leaselib.scheduler")
+
+
+def can_outrun_commit(schedule: Schedule, edit: Change, now_ms: int) -> bool:
+    """Return whether an edit asks for a run right now. A recurring slot that happens to be near does not count."""
+    due_ms = edit.changes.get("due")
+    margin_ms = SLOW_REQUEST_MS if isinstance(schedule, At) else 0
+    return isinstance(due_ms, int) and due_ms <= now_ms + margin_ms
+
+
+def warn_if_in_transaction(store: Storage, handler: str) -> None:
+    """Warn, once for each handler, if this thread is inside `atomic()`."""
+    for alias, connection in transactions.atomic_connections().items():
+        if not transactions.is_in_test_case(connection):
+            _warn_once(handler, can_join=alias == store._django_database)
+            return
+
+
+@lru_cache
+def _warn_once(handler: str, *, can_join: bool) -> None:
+    _log.warning(
+        "A job of handler %r was put inside a transaction, and can start before your rows are committed. Use "
+        "enqueue(), which waits for the commit. If the job needs a name of your own, %s.",
+        handler,
+        "pass that database's connection=" if can_join else "call put_job() in transaction.on_commit()",
+    )

@@ -1,0 +1,183 @@
+"""`enqueue` and the names of handlers. `integration/frameworks/test_django_enqueue.py` has Django's transactions."""
+
+import functools
+import sqlite3
+from contextlib import closing
+from datetime import datetime, timedelta, timezone
+from unittest import mock
+
+import pytest
+
+from leaselib import At, ConfigurationError, Scheduler
+from leaselib._util import clock
+from leaselib.testing import Simulation
+
+START = datetime(2030, 1, 1, tzinfo=timezone.utc)
+
+
+def export(user):
+    return f"export-{user}.csv"
+
+
+def logged(func):
+    @functools.wraps(func)
+    def wrapper(*args, **kwargs):
+        return func(*args, **kwargs)
+
+    return wrapper
+
+
+class Mailer:
+    @logged
+    def send(self, user):
+        return user
+
+
+@pytest.fixture
+def scheduler():
+    return Scheduler("memory://")
+
+
+def handler_of(scheduler, func):
+    return scheduler.get_job(scheduler.enqueue(func, kwargs={"user": 1})).handler
+
+
+@pytest.mark.parametrize(
+    "register",
+    [
+        lambda scheduler: scheduler.handler,
+        lambda scheduler: scheduler.handler(),
+        lambda scheduler: scheduler.handler(max_runtime=60),
+        lambda scheduler: scheduler.handler("export"),
+    ],
+)
+def test_handler_is_named_after_its_function(scheduler, register):
+    assert register(scheduler)(export) is export
+    assert handler_of(scheduler, export) == handler_of(scheduler, "export") == "export"
+
+
+def test_handler_without_a_name_of_its_own_is_refused(scheduler):
+    with pytest.raises(ConfigurationError, match="has no name"):
+        scheduler.handler(lambda: None)
+
+
+def test_function_is_found_under_a_decorator_on_either_side(scheduler):
+    outer = logged(scheduler.handler("inner")(export))
+    assert handler_of(scheduler, outer) == "inner"
+
+    other = Scheduler("memory://")
+    other.handler("outer")(outer)
+    assert handler_of(other, export) == "outer"
+
+    scheduler.handler("outer")(outer)
+    assert [handler_of(scheduler, export), handler_of(scheduler, outer)] == ["inner", "outer"]
+
+
+def test_bound_method_is_found_only_for_its_own_object(scheduler):
+    mailer = Mailer()
+    scheduler.handler(mailer.send)
+    assert handler_of(scheduler, mailer.send) == "send"
+    with pytest.raises(ConfigurationError, match="is not a handler of this scheduler"):
+        handler_of(scheduler, Mailer().send)
+
+
+def test_function_with_two_names_must_be_named(scheduler):
+    scheduler.handler("csv")(scheduler.handler("pdf")(export))
+    with pytest.raises(ConfigurationError, match="registered as 'pdf' and 'csv'"):
+        handler_of(scheduler, export)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"handler": logged}, "is not a handler of this scheduler"),
+        ({"handler": functools.partial(export, "secret")}, "a partial of export .* is not a handler"),
+        ({"handler": None}, "without calling it"),
+        ({"handler": ""}, "handler must be a str of 1 to 200"),
+        ({"kwargs": {"usr": 1}}, "missing a required argument: 'user'"),
+        ({"kwargs": {"user": START}}, "must be a JSON value, got datetime"),
+        ({"kwargs": [1]}, "kwargs must be a dict"),
+        ({"delay": -1}, "delay must be a number of seconds"),
+        ({"delay": START}, "delay must be a number of seconds"),
+        ({"delay": "soon"}, "delay must be a number of seconds"),
+        ({"retention": "never"}, "retention must be"),
+        ({"lease": 0}, "lease must be"),
+        ({"user": 1}, r"write kwargs=\{'user': \.\.\.\}"),
+        ({"dealy": 1}, "Did you mean 'delay'"),
+        ({"countdown": 10}, "Use delay"),
+        ({"name": "mine"}, r"use put_job\(\)"),
+        ({"paused": True}, r"use put_job\(\)"),
+        ({"args": [1]}, "only keyword arguments"),
+        ({"timeout": 60}, "Use max_runtime"),
+        ({"around": None, "covers_missed": True}, "cannot be stored with a job"),
+        ({"using": "default", "connection": object()}, "Remove one of them"),
+        ({"using": "nowhere"}, "using"),
+    ],
+)
+def test_bad_argument_raises_and_stores_nothing(scheduler, arguments, message):
+    scheduler.handler(export)
+    with pytest.raises(ConfigurationError, match=message) as raised:
+        scheduler.enqueue(**{"handler": export, "kwargs": {"user": 1}, **arguments})
+    assert "secret" not in str(raised.value)
+    assert scheduler.store.jobs() == []
+
+
+def test_each_call_stores_a_job_with_its_own_name_and_options(store):
+    scheduler = Scheduler(store)
+    handler = "x" * 200
+    names = [scheduler.enqueue(handler, kwargs={"user": (1, 2)}, retention="1h", max_attempts=1) for _ in range(3)]
+    assert len(set(names)) == 3
+    for name in names:
+        job = scheduler.get_job(name)
+        assert (job.handler, job.kwargs) == (handler, {"user": [1, 2]})
+        assert (job.retention, job.options) == (3600, {"max_attempts": 1})
+
+
+@pytest.mark.parametrize("skew_ms", [-3_600_000, 3_600_000])
+def test_delay_counts_on_the_clock_of_the_store(store, skew_ms):
+    scheduler = Scheduler(store)
+    before = store.now()
+    wall_ms = clock.SYSTEM.wall_ms
+    skew_ms = 0 if store.machine_clock else skew_ms
+    with mock.patch.object(type(clock.SYSTEM), "wall_ms", side_effect=lambda: wall_ms() + skew_ms):
+        names = [scheduler.enqueue("export", delay="10min") for _ in range(2)]  # The second estimates the time.
+    for name in names:
+        assert timedelta(minutes=10) <= scheduler.get_job(name).schedule.when - before < timedelta(minutes=11)
+
+
+def test_simulation_runs_a_job_after_its_delay(scheduler):
+    scheduler.handler(export)
+    with Simulation(scheduler, at=START) as simulation:
+        simulation.advance(days=1)
+        name = scheduler.enqueue(export, kwargs={"user": 42}, delay=600)
+        assert scheduler.get_job(name).schedule == At(START + timedelta(days=1, minutes=10))
+        simulation.advance(599)
+        assert scheduler.view(name).state == "waiting"
+        simulation.advance(3)
+        assert scheduler.view(name).result == "export-42.csv"
+    assert scheduler.view(name) is None
+
+
+def test_job_follows_the_transaction_of_a_connection(tmp_path):
+    scheduler = Scheduler(tmp_path / "app.db")
+    with scheduler.store, closing(sqlite3.connect(tmp_path / "app.db")) as connection:
+        scheduler.store.ping()
+        kept = scheduler.enqueue("export", connection=connection)
+        assert scheduler.view(kept) is None
+        connection.commit()
+        discarded = scheduler.enqueue("export", connection=connection)
+        connection.rollback()
+        assert [scheduler.view(kept).state, scheduler.view(discarded)] == ["waiting", None]
+
+
+@pytest.mark.parametrize("name", ["", "x" * 201, "a\tb", "a\0b", "\ud800"], ids=ascii)
+def test_text_that_cannot_be_a_name_is_not_found(store, name):
+    scheduler = Scheduler(store)
+    assert [scheduler.view(name), scheduler.get_job(name), scheduler.delete_job(name)] == [None, None, False]
+    assert store.delete_job_and_log(name) is False
+
+
+@pytest.mark.parametrize("method", ["view", "get_job", "delete_job"])
+def test_name_of_another_type_is_a_mistake(scheduler, method):
+    with pytest.raises(ConfigurationError, match="job name must be a str"):
+        getattr(scheduler, method)(42)
