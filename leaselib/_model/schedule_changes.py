@@ -67,7 +67,7 @@ def describe_uneven_period(state: JobState, old_text: str | None, new_text: str 
     if (shared := _shared_period(old, last_ms, new, next_ms)) is not None:
         unit, period = shared
         if period.count_slots(old) == period.count_slots(new) == 1:
-            pause = suggest_command(f"pause --until {format_iso(from_ms(next_ms + _PAUSE_MARGIN_MS))}", state.job)
+            pause = suggest_command("pause", state.job, until=format_iso(from_ms(next_ms + _PAUSE_MARGIN_MS)))
             return f"The new schedule gives {period.describe(unit)} a second run. {slots} To skip that, use {pause}."
 
     # The old schedule's next slot is dropped, and the new schedule's latest one was never due.
