@@ -39,6 +39,7 @@ SEARCHES = {
     "stores": ["autoscaling", "throughput", "connection pool"],
     "retries": ["retry policy", "exponential backoff"],
     "monitoring": ["alerting"],
+    "stored-jobs": ["progress bar", "background job"],
 }
 """What users of Celery, Sidekiq and Kubernetes type, by the page that answers it."""
 
