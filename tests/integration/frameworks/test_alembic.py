@@ -10,7 +10,7 @@ from tests.docs import pages
 from tests.support.postgres_servers import postgres_server
 from tests.support.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 APPLICATION = """
 import os

@@ -5,7 +5,7 @@ import pytest
 from tests.support.ports import free_port
 from tests.support.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 APPLICATION = """
 import asyncio

@@ -47,7 +47,7 @@ def redis_store():
         yield f"redis://127.0.0.1:{server.port}", store
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("backend", "path", "options", "harmful"),
@@ -77,7 +77,7 @@ def test_django_warns_exactly_if_clearing_is_harmful(tmp_path, redis_store, back
     assert (store.get_job("renewal") is None) is harmful
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("by_url", [True, False])
 @pytest.mark.parametrize(

@@ -81,7 +81,7 @@ def project(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("command", HOSTS)
 def test_project_without_jobs_gets_one_warning(project, command):
     with project.running(*command.format(port=free_port()).split()):
@@ -91,7 +91,7 @@ def test_project_without_jobs_gets_one_warning(project, command):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("command", HOSTS)
 def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, command):
     project.write("shop/apps.py", LATE_DJANGO_JOB)
@@ -103,7 +103,7 @@ def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, co
 
 @pytest.mark.system
 @pytest.mark.slow
-@pytest.mark.release  # It needs gunicorn.
+@pytest.mark.slow  # It needs gunicorn.
 def test_check_for_jobs_starts_no_polling_thread_in_a_servers_master(project):
     project.append("app.py", THREAD_REPORT)
     with project.running("gunicorn", "--preload", "--bind", f"127.0.0.1:{free_port()}", "app:app"):

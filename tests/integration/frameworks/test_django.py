@@ -78,7 +78,7 @@ def use_postgres(project, server, **options):
     project.run("manage.py", "migrate")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_runserver_runs_jobs_only_in_the_serving_process(project):
     with project.running("manage.py", "runserver", str(free_port())) as reloader:
         project.wait_for_success("count_sessions")
@@ -86,7 +86,7 @@ def test_runserver_runs_jobs_only_in_the_serving_process(project):
         assert pid != reloader.pid
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -178,7 +178,7 @@ threading.Thread(target=report, daemon=True).start()
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_runserver_calls_no_handler_after_a_later_application_has_failed(project):
     project.write("shop/apps.py", BROKEN_APP_CONFIG)
     project.write("shop/jobs.py", WAITS_FOR_APPS)
@@ -260,7 +260,7 @@ User.objects.create_user("bob", password="bob", is_staff=True)
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
     project.write(
         "website/urls.py",
@@ -291,7 +291,7 @@ def test_only_an_authorized_user_can_rerun_a_failure_in_a_browser(project):
         assert [(entry.action, entry.actor) for entry in store.audit_log()] == [("rerun", "ann")]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_dashboard_authorizes_by_user_action_and_job(project):
     project.write("website/urls.py", DASHBOARD_URLS)
     project.write("shop/tests.py", DASHBOARD_TEST)
@@ -312,7 +312,7 @@ class RequestTest(LiveServerTestCase):
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_only_the_worker_command_starts_jobs(project):
     project.write("shop/tests.py", LIVE_SERVER_TEST)
     project.run("manage.py", "shell", "-c", "from django.test import Client; Client().get('/')")
@@ -356,7 +356,7 @@ class Command(BaseCommand):
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("command", "state"), [("import_orders", "deferred"), ("runbot", "started")])
 def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, command, state):
     project.write("shop/apps.py", APP_WITH_PLAIN_SCHEDULER)
@@ -365,7 +365,7 @@ def test_plain_scheduler_starts_only_in_server_commands_or_on_demand(project, co
     assert project.run("manage.py", command).splitlines()[:2] == [state, "won"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("custom_around", [False, True])
 def test_lost_database_connection_fails_at_most_one_run(project, postgres, custom_around):
     use_postgres(project, postgres, CONN_MAX_AGE=None, OPTIONS={"application_name": "website"})
@@ -432,7 +432,7 @@ def report(ctx):
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_job_enqueues_a_django_task_exactly_once(project):
     project.append(SETTINGS_FILE, TASK_SETTINGS)
     project.write("shop/jobs.py", ENQUEUING_JOB)
@@ -456,7 +456,7 @@ except CommandError as error:
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_command_follows_djangos_conventions(project):
     project.write("website/other.py", "from website.settings import *\nLEASELIB = {'URL': 'sqlite:///other.db'}")
     project.url = f"sqlite:///{project.folder}/other.db"
@@ -565,7 +565,7 @@ class CallTest(TransactionTestCase):
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("manage.py", "test"), ("runner.py",)])
 def test_call_in_djangos_tests_uses_the_test_database_and_store(project, command):
     project.write("shop/tests.py", CALLING_TEST)
@@ -589,7 +589,7 @@ client.post("/jobs/act", f"act=pause&job=sync&token={token}", content_type="appl
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_dashboard_works_with_atomic_requests_on_the_stores_own_file(project):
     project.append(SETTINGS_FILE, "DATABASES['default']['ATOMIC_REQUESTS'] = True")
     project.write("website/urls.py", DASHBOARD_URLS)
@@ -637,7 +637,7 @@ def record(event):
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_listener_recovers_from_a_lost_database_connection(project, postgres):
     use_postgres(project, postgres, CONN_MAX_AGE=None)
     project.append("shop/jobs.py", LISTENER)
@@ -674,7 +674,7 @@ print("checked")
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_database_alias_is_converted_to_a_store_url(project):
     assert "checked" in project.run("manage.py", "shell", "-c", SETTINGS_SCRIPT)
 
@@ -696,7 +696,7 @@ print("checked")
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
     output = project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
     assert "checked" in output
@@ -717,12 +717,12 @@ print("checked")
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
     assert "checked" in project.run("manage.py", "shell", "-c", WITHOUT_PSYCOPG_SCRIPT)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
@@ -755,7 +755,7 @@ exec(source.replace({name!r}, "renamed"), vars(utils))
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["_TestState", "saved_data"])
 def test_tests_never_use_the_real_store_if_django_renames_its_private_state(project, name):
     project.append("sitecustomize.py", RENAME_IN_DJANGO.format(name=name))
@@ -787,7 +787,7 @@ class RedisTest(TestCase):
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_test_store_refuses_a_connection_as_redis_does(project):
     project.append(SETTINGS_FILE, "LEASELIB['URL'] = f'unix://{BASE_DIR}/unused.sock'")
     project.write("shop/tests.py", REDIS_TEST)

@@ -93,7 +93,7 @@ def test_pool_that_jobs_can_exhaust_is_reported_with_a_size_that_suffices(tmp_pa
     assert "no issues" in check_pool(tmp_path, suggested, jobs)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pool", "jobs", "options"),
     [
@@ -131,7 +131,7 @@ app.run()
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "is_reported"), [(3, True), (4, False)])
 def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     (tmp_path / "django_server.py").write_text(FIRST_REQUEST)
@@ -141,7 +141,7 @@ def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     assert ["has 3 connections, and 3 jobs" in log for log in (django_log, flask_log)] == [is_reported] * 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "is_reported"),
     [

@@ -14,7 +14,7 @@ from tests.support.web import Project
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.skipif(django.VERSION < (5, 1), reason="Sharing the file needs Django 5.1."),
 ]
 

@@ -430,7 +430,7 @@ def test_handlers_listeners_and_alerts_inherit_nothing_from_earlier_calls(tmp_pa
     assert states == [["public", 0, "/shop/", "/shop/media/", True]] * 12
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_coroutines_that_outlive_their_jobs_share_one_thread_and_so_one_connection(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", LATE_COROUTINES)
@@ -444,7 +444,7 @@ def test_async_code_works_as_in_a_management_command(tmp_path, case):
     assert "True" in project.run("program.py").splitlines()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_end_of_a_job_leaves_a_cache_pool_to_the_other_threads(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", SHARED_POOL)

@@ -65,7 +65,7 @@ assert (row.cron, row.interval, row.start) == ("0 3 * * *", "", None)
 
 
 @pytest.mark.parametrize("kind", [DjangoExample, FlaskExample])
-@pytest.mark.release
+@pytest.mark.slow
 def test_each_database_in_a_folder_has_its_own_store(tmp_path, kind):
     example = kind(tmp_path / "project")
     example.write("stores.py", PRINT_STORE_URLS)
@@ -83,14 +83,14 @@ def test_each_database_in_a_folder_has_its_own_store(tmp_path, kind):
 
 
 @pytest.mark.parametrize("store_url", ["", "sqlite:///other.db"])
-@pytest.mark.release
+@pytest.mark.slow
 def test_django_example_writes_beside_its_jobs_and_gets_no_notice(tmp_path, store_url):
     example = DjangoExample(tmp_path / "project")
     example.environment["LEASELIB_URL"] = store_url
     assert "leaselib." not in example.run("manage.py", "shell", "-c", WRITE_BESIDE_A_JOB)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_schedules_app_upgrades_its_released_table(tmp_path):
     example = DjangoExample(tmp_path / "project")
     assert "Applying schedules.0002" in example.run("manage.py", "shell", "-c", RELEASED_TABLE)

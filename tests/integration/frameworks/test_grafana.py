@@ -131,7 +131,7 @@ def test_active_runs_include_both_kinds_of_job(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_counter_panel_counts_each_event_once(tmp_path):
     expectations = []
     for metric, query in queries_of("_total"):
@@ -144,7 +144,7 @@ def test_every_counter_panel_counts_each_event_once(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 def test_percentiles_include_the_first_run(tmp_path):
     expectations = []
     for metric, query in queries_of("_bucket"):
@@ -156,7 +156,7 @@ def test_percentiles_include_the_first_run(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 def test_server_shows_what_happened_before_its_first_scrape(tmp_path):
     address = f"127.0.0.1:{free_port()}"
 

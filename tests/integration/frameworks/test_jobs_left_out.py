@@ -102,7 +102,7 @@ def test_database_of_the_site_is_neither_created_nor_changed(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -128,7 +128,7 @@ def test_django_worker_names_the_jobs_of_a_second_scheduler(project):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("file", "command"), [("shop/jobs.py", "django both"), ("app.py", "flask leaselib worker")])
 def test_advised_command_and_flask_worker_run_both_schedulers(project, file, command):
     project.append(file, SECOND_SCHEDULER)

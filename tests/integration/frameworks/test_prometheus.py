@@ -477,7 +477,7 @@ def test_metrics_use_the_default_registry(tmp_path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_gunicorn_worker_reports_all_runs_in_multiprocess_mode(tmp_path):
     project = Project(tmp_path)
     port = free_port()
@@ -515,7 +515,7 @@ def test_shipped_queries_use_only_exported_series(registry, path):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 def test_alerts_fire_and_resolve():
     command = [require_program("promtool"), "test", "rules", Path(__file__).with_name("prometheus_alerts_test.yml")]
     result = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.programs import PROJECT_ROOT
 
-pytestmark = [pytest.mark.release, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 PROGRAM = """
 from leaselib import Event, Every, RunContext, Scheduler

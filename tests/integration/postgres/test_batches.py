@@ -296,7 +296,7 @@ def test_truncated_tables_start_a_new_epoch_with_higher_fences(store, admin):
     assert after.run.fence > before.run.fence
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("version", list(majors()))
 def test_run_lifecycle_on_each_server_version(version, make_store):
     with postgres_server(binaries=majors()[version]) as server:

@@ -11,7 +11,7 @@ from leaselib.cli import main
 from leaselib.stores.postgres import grants_sql
 from tests.support.postgres_servers import majors, postgres_server
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module", params=list(majors()))

@@ -116,7 +116,7 @@ def test_each_run_happens_once_while_sessions_are_terminated(server, store):
     assert server.sql("SELECT DISTINCT status, attempt FROM leaselib.runs") == [("success", 1)]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_scheduler_runs_other_jobs_on_time_while_one_is_locked(server, store, app_connection):
     scheduler = Scheduler(store, lease=15, heartbeat=0.5, catch_up=0, jitter=0, max_late=30)
     starts = {"free": [], "locked": []}

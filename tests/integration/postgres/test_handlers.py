@@ -72,7 +72,7 @@ def test_snapshot_transaction_can_finish_first_and_commit_later(store, effects, 
     assert effects() == ["x"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("confirm_first", [False, True])
 def test_finish_that_conflicts_with_a_heartbeat_can_be_retried(store, effects, snapshot_connection, confirm_first):
     def handler(ctx):

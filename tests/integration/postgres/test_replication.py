@@ -25,7 +25,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 WAITING_FOR_STANDBY = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 

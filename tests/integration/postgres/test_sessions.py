@@ -94,7 +94,7 @@ def test_connection_limit_error_is_transient(server, role, occupied_connections,
         make_store(server.url(role)).ping()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_full_server_is_reported_once_per_instance(server, role, occupied_connections):
     """Three instances get no connection. The other three get one, but none for their heartbeats."""
     for connection in occupied_connections[:3]:

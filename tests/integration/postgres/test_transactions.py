@@ -274,7 +274,7 @@ def test_aborted_transaction_raises_the_drivers_error(operation, app_connection)
         operation(app_connection)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_each_run_has_one_effect_although_runners_are_killed_and_frozen(server, store, effects):
     command = [sys.executable, "-m", crash_program.__name__, server.url()]
     result = subprocess.run(command, cwd=PROJECT_ROOT, capture_output=True, text=True, timeout=110)

@@ -17,7 +17,7 @@ from tests.support.redis_data import (
     slots_key,
 )
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(120)]
 
 
 def split_jobs(cluster, failing_node):

@@ -70,7 +70,7 @@ def test_disabled_command_is_not_blamed_on_stored_data(label, command, tmp_path,
         assert_permanent(lambda: claim(store, current_second()), "rejected a command that leaselib needs")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_script_replication_error_names_the_setting(connect):
     oldest = program("redis-oldest")
     if not oldest.version.startswith("6."):

@@ -132,7 +132,7 @@ def test_check_follows_changes_to_a_real_server(server, store, capsys):
     assert "Set maxmemory-policy to noeviction." in " ".join(capsys.readouterr().out.split())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_advised_permissions_make_settings_readable(server, cluster, connect):
     for deployment in (server, cluster):
         limited = connect(create_user(deployment))
@@ -205,7 +205,7 @@ def test_replication_problems_are_detected(server, store, connect):
         assert finding_for(connect(server.url(), wait_replicas=2), "replicas").level == ERROR
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_problems_of_individual_cluster_nodes_are_detected(connect):
     with RedisCluster() as cluster:
         _, evicting, killed = cluster.nodes

@@ -58,7 +58,7 @@ def test_failed_jobs_are_named_and_deleted_only_until_there_is_room(server, stor
     assert named_jobs(caplog) + kept == failed
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failed_jobs_on_a_node_with_room_are_kept(cluster, connect, caplog):
     store = connect(cluster.url())
     for full in cluster.nodes:  # One of them also holds the indexes.

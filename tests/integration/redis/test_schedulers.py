@@ -15,7 +15,7 @@ from tests.support.redis_data import MILLISECOND, runs_key
 from tests.support.redis_servers import knows_replica, replica_of, sentinel, wait_for_sync
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(120)]
 
 
 class SingleSlot(Schedule):

@@ -166,7 +166,7 @@ def test_server_blocked_by_a_script_is_a_transient_error(server, store, run):
     assert renew(store, run)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_server_loading_its_data_is_a_transient_error(server, store, run):
     admin = server.client()
     admin.config_set("rdbcompression", "no")

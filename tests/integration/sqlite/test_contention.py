@@ -72,7 +72,7 @@ def _claimer(pipe, path):
     pipe.send(SimpleNamespace(job=name, epoch=epoch, won=won, durations_ms=durations_ms))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_busy_processes_create_and_share_the_file_fairly(store, path):
     results = run_together(_claimer, path)
     assert len({result.epoch for result in results}) == 1
@@ -98,7 +98,7 @@ def _slow_writer(pipe, path):
         pipe.send(len(repeat_for(6, lambda _: store.probe(timeout=20))))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_slow_writers_share_the_file_fairly(path):
     shares = run_together(_slow_writer, path)
     with deadline():
@@ -131,7 +131,7 @@ def _lock_holder(pipe, path, seconds):
     connection.close()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_external_lock_delays_writes_but_not_reads(store, path):
     """A claim that waited uses the time at which it got the lock."""
     store.ping()
@@ -172,7 +172,7 @@ def _stuck_writer(pipe, path):
     claim(SQLiteStore(path), "job", slot(0), "killed")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_writer_killed_in_a_transaction_leaves_no_lock_or_data(store, path):
     assert claim(store, "before", slot(0), "token") == "won"
     for _ in range(2):

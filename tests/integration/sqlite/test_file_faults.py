@@ -61,7 +61,7 @@ def replace_database(path):
 
 
 @pytest.mark.parametrize("change", [delete_all, delete_main_file, move_database_away, replace_database])
-@pytest.mark.release
+@pytest.mark.slow
 def test_all_processes_switch_to_the_new_file_after_a_replacement(store, path, change):
     with child(_peer, str(path)) as (pipe, _):
         for n in range(200):  # Fill the -wal file with many pages.

@@ -28,7 +28,7 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_forking_under_load_harms_neither_parent_nor_child(store, path):
     def complete_run(worker, number):
         assert claim(store, f"job{worker}", slot(number), "token") == "won"

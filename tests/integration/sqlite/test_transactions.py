@@ -106,7 +106,7 @@ def test_finish_can_be_retried_after_a_rollback(db, run):
     assert run(handler) == ("success", 1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_heartbeats_resume_after_a_rolled_back_finish(store, db, run):
     def handler(ctx):
         write_effect(db, ctx, "ROLLBACK")
@@ -119,7 +119,7 @@ def test_heartbeats_resume_after_a_rolled_back_finish(store, db, run):
     assert run(handler) == ("success", 0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_handler_may_outlive_its_lease_after_a_committed_finish(store, db, run):
     completed = threading.Event()
 
@@ -235,7 +235,7 @@ def test_loop_that_a_stop_ends_early_does_not_commit_half_of_its_work(store, db,
     assert db.execute("SELECT * FROM effects").fetchall() == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_transaction_that_outlasts_the_lease_is_named_as_the_cause(store, db, caplog):
     messages = []
 

@@ -221,7 +221,7 @@ def wait_for_win(store, slot, job, within_s=20):
     until(lambda: succeeds(lambda: claim(store, slot, job, timeout=2).outcome == "won"), "a won claim", within_s)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_incomplete_slot_map_from_the_first_node_is_replaced(connect):
     with RedisCluster() as cluster, RedisCluster.node() as outsider:
         isolated, *others = cluster.nodes
@@ -233,7 +233,7 @@ def test_incomplete_slot_map_from_the_first_node_is_replaced(connect):
                 wait_for_win(store, current_second(), job_on(cluster, node, prefix=first.port), within_s=5)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failed_node_affects_only_its_jobs(cluster, store, connect):
     slot = due(store)
     healthy = cluster.owner(EPOCH_KEY)

@@ -96,7 +96,7 @@ def test_flushed_script_is_sent_again(server, store):
             assert store.finish("flushed", run.slot, run.token, "success")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_calls_to_a_frozen_server_time_out(server, store, connect):
     run = win(store, due(store), lease=1)
     unconnected = connect(server.url())
@@ -159,7 +159,7 @@ def test_killed_idle_connection_is_replaced(server, store):
         assert claim(store, run.slot).outcome == "running"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_connection_closed_by_the_idle_timeout_is_replaced(server, store):
     run = win(store, due(store))
     admin = server.client()

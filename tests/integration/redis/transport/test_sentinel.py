@@ -54,7 +54,7 @@ def test_idle_connection_switches_to_the_new_primary(cause, connect):
         assert store.heartbeat("job", run.slot, run.token, 30)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("wait_replicas", "min_replicas"), [(0, 1), (1, 0)])
 def test_client_isolated_with_the_old_primary_cannot_win(primary, connect, wait_replicas, min_replicas):
     with replica_of(primary) as replica, sentinel(primary) as monitor, Proxy(("127.0.0.1", monitor.port)) as proxy:
@@ -101,7 +101,7 @@ def test_unknown_master_and_unreachable_sentinels_are_transient_errors(server, c
     assert_transient(connect(sentinel_url(free_port(), free_port())).ping, "is unavailable")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_frozen_sentinel_is_skipped_and_then_tried_last(primary, connect):
     with sentinel(primary) as frozen, sentinel(primary) as healthy:
         frozen.freeze()

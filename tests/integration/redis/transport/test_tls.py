@@ -118,7 +118,7 @@ def test_tls_options_apply_to_sentinels_and_the_primary(primary, certificates, c
         assert_permanent(connect(trusted).ping, f"certificate verification.*:{tls_sentinel.port}")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cluster_node_must_announce_the_name_in_its_certificate(certificates, connect):
     context = server_context(certificates, "DNS:localhost")
     with RedisCluster.node(program("redis-newest")) as node, TlsProxy(node.port, context) as proxy:
