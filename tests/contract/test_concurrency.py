@@ -11,6 +11,7 @@ import pytest
 
 from leaselib.stores._base import Store
 from tests.contract.store_driver import JOB, StoreDriver, reported_run
+from tests.support.store_registry import each_store
 
 THREADS = 8
 T = TypeVar("T")
@@ -74,6 +75,7 @@ def test_concurrent_takeovers_have_one_winner(driver: StoreDriver, clients: list
         latest = next(a for a in responses if a.outcome == "won")
 
 
+@each_store("sqlite", others=pytest.mark.slow)
 def test_concurrent_claims_for_different_slots_do_not_overlap(driver: StoreDriver, clients: list[Store]) -> None:
     for n in range(6):
         driver.set_now(driver.slot(n * 10))
@@ -86,6 +88,7 @@ def test_concurrent_claims_for_different_slots_do_not_overlap(driver: StoreDrive
         assert driver.finish(next(a for a in responses if a.outcome == "won"))
 
 
+@each_store("sqlite", others=pytest.mark.slow)
 def test_concurrent_resends_start_one_attempt(driver: StoreDriver, clients: list[Store]) -> None:
     for job in (f"new-{n}" for n in range(5)):  # The first claim of a job also creates its record.
         responses = run_concurrently(THREADS, lambda i, job=job: clients[i].claim(job, driver.base, "same", "r"))
@@ -94,6 +97,7 @@ def test_concurrent_resends_start_one_attempt(driver: StoreDriver, clients: list
         }
 
 
+@each_store("sqlite", others=pytest.mark.slow)
 def test_finish_racing_a_takeover_has_one_winner(driver: StoreDriver, clients: list[Store]) -> None:
     for n in range(10):
         driver.set_now(driver.slot(n * 40))
@@ -119,6 +123,7 @@ def test_finish_racing_a_takeover_has_one_winner(driver: StoreDriver, clients: l
             assert driver.store.finish(JOB, slot, run.token, "success")
 
 
+@each_store("sqlite", others=pytest.mark.slow)
 def test_fences_are_unique_and_ordered_under_contention(driver: StoreDriver, clients: list[Store]) -> None:
 
     def start_runs(i: int) -> list[tuple[int, int]]:
@@ -138,6 +143,7 @@ def test_fences_are_unique_and_ordered_under_contention(driver: StoreDriver, cli
     assert [now for _, now in pairs] == sorted(now for _, now in pairs)
 
 
+@each_store("sqlite", others=pytest.mark.slow)
 def test_different_jobs_run_concurrently(driver: StoreDriver, clients: list[Store]) -> None:
 
     def run_job(i: int) -> bool:

@@ -84,6 +84,7 @@ def test_run_that_the_backup_never_claimed_is_taken_over(store, backup, reason, 
     assert backup.assert_takes_over(abandoned).reason == "takeover"
 
 
+@pytest.mark.slow
 @each_store("memory", others=pytest.mark.slow)
 def test_slot_that_the_backup_skipped_as_an_overlap_is_taken_over(store, backup):
     previous = win(store, due(store), lease=60)
@@ -113,6 +114,7 @@ def test_later_attempt_that_began_before_the_backup_had_the_job_is_taken_over(st
     backup.assert_takes_over(second)
 
 
+@each_store("sqlite", others=pytest.mark.slow)
 def test_stored_job_runs_once_and_is_taken_over_with_its_original_arguments(store):
     calls = queue.SimpleQueue()
 

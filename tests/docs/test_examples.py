@@ -24,6 +24,7 @@ def standalone_examples():
                 yield pytest.param(block, id=f"{page.stem}-{number}", marks=marks)
 
 
+@pytest.mark.slow
 def test_no_example_is_missed_because_of_its_language_tag():
     assert len(list(standalone_examples())) >= 8
     languages = {"python", "shell", "console", "bat", "sql", "text", "nginx", "ini", "yaml"}

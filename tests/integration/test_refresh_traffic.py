@@ -76,6 +76,7 @@ def test_further_runs_do_not_make_the_old_failures_be_read_again(records, bytes_
     assert len(overview(view)[0].failed_slots) == FAILURES + 1
 
 
+@pytest.mark.slow
 def test_open_pages_follow_a_repair(records, bytes_read):
     store, app = records.store, dashboard(records.store)
     assert run_command(["rerun", "sync", "--all-failures"], "memory://", store) == 0

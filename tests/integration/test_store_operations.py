@@ -177,6 +177,7 @@ def contents(store):
     return {job: (store.get_job(job), len(store.runs(job))) for job in store.jobs()}
 
 
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("name", DELETIONS)
 @pytest.mark.parametrize("as_the_cli", [False, True])

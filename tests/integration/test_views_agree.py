@@ -81,6 +81,7 @@ def test_job_that_waits_for_another_try_has_failed_only_when_it_gives_up(
         assert "remind:ann needs a rerun" in show("/")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sample_limit", [1000, 100], ids=["read whole", "sampled"])
 def test_status_sums_up_each_handler_unless_a_list_is_requested(scheduler, show, monkeypatch, sample_limit):
     monkeypatch.setattr(survey, "SAMPLE_LIMIT", sample_limit)

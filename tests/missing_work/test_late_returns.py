@@ -52,6 +52,7 @@ def site(sut):
         yield ReportingSite(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", ["slot", "rerun", "one-off"])
 @pytest.mark.parametrize(("cause", "takeover"), [("hang", FAILURE), ("freeze", CANCELLABLE)])
 def test_advised_commands_take_the_slot_off_the_list(site, work, cause, takeover):

@@ -132,6 +132,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CHANGES)
 @pytest.mark.parametrize("moment", ["in the handler", "before the write", "after the write", "before the finish"])
 def test_change_has_the_same_effect_at_each_moment(site, name, moment):
@@ -157,6 +158,7 @@ def test_job_that_is_deleted_and_put_again_during_its_run_is_tried_again(site):
     assert (site.calls, site.sent) == ([1, 11], ["tea"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failed_tries", [1, 2])
 @pytest.mark.parametrize("edits", ["move back", "delete back", "delete move back", "delete back delete back"])
 def test_waiting_job_that_gets_its_first_time_back_is_sent_once(site, caplog, failed_tries, edits):

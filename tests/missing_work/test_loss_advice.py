@@ -11,6 +11,7 @@ from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("takes_ctx", [True, False])
 @pytest.mark.parametrize("catch_up", [0, "1h"])

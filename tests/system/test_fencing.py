@@ -165,6 +165,7 @@ def test_slots_missed_during_a_freeze_are_reported_in_one_event(cluster):
     assert [event for event in skips if not event["error"]] == [skip]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("on_store_loss", "reason"), [("abort", "unreachable"), ("continue", "refused")])
 def test_partitioned_runner_is_fenced_by_a_scheduler_in_the_same_process(make_scheduler, on_store_loss, reason):
     runner, runner_events = make_scheduler(lease=LEASE_S, on_store_loss=on_store_loss)

@@ -59,6 +59,7 @@ def run_python(folder, script, *arguments):
     return subprocess.run(command, cwd=folder, input=script, capture_output=True, text=True, timeout=60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", release_except(FORGETFUL, "decorator"))
 def test_script_that_only_registers_jobs_gets_one_hint(tmp_path, case):
     errors = run_python(tmp_path, FORGETFUL[case], "script.py").stderr
@@ -66,6 +67,7 @@ def test_script_that_only_registers_jobs_gets_one_hint(tmp_path, case):
     assert "scheduler.run_forever()" in errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", release_except(DELIBERATE, "manages jobs", "starts in another role"))
 def test_script_with_another_purpose_is_quiet(tmp_path, case):
     done = run_python(tmp_path, DELIBERATE[case], "script.py")

@@ -63,6 +63,7 @@ def test_backup_does_not_take_over_a_job_that_it_has_removed(make_scheduler):
     assert (run.status, run.attempt, run.released) == ("running", 1, True)
 
 
+@pytest.mark.slow
 def test_run_now_requires_a_started_scheduler_and_a_known_job(scheduler):
     scheduler.add(lambda: None, Every(60), name="job")
     with pytest.raises(ConfigurationError, match=r"start\(\)"):
@@ -73,6 +74,7 @@ def test_run_now_requires_a_started_scheduler_and_a_known_job(scheduler):
         scheduler.run_now("job")
 
 
+@pytest.mark.slow
 def test_run_now_follows_the_lease_rules_and_returns_the_outcome(make_scheduler):
     first, first_events = make_scheduler(max_workers=1, catch_up=0)
     second, second_events = make_scheduler(catch_up=0)

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.system
 TICK = {"name": "tick", "do": "quick", "every_ms": 300}
 
 
+@pytest.mark.slow
 def test_each_slot_runs_once_on_four_instances(cluster):
     names = ["a", "b", "ünï {x}:*"]
     instances = cluster.boot(4, lease=LONG_LEASE_S)

@@ -129,6 +129,7 @@ def test_concurrent_stops_return_the_same_result(scheduler, recorder, slow, back
     assert scheduler.stop() is ends_in_time
 
 
+@pytest.mark.slow
 def test_stop_timeout_ends_heartbeats_but_a_late_success_still_counts(scheduler, slow, sent):
     scheduler.start()
     until(lambda: sent.count(Heartbeat) >= 2, "two heartbeats")

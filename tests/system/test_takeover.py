@@ -125,6 +125,7 @@ def test_next_slot_before_the_takeover_supersedes_the_dead_run(cluster):
     assert len(cluster.facts("start")) == 1
 
 
+@pytest.mark.slow
 def test_starting_instance_takes_over_a_dead_run_only_if_no_newer_slot_is_due(cluster):
     latest_ms, every_ms = slot_in(-1)
     older_ms = latest_ms - 5_000
@@ -170,6 +171,7 @@ def test_next_attempt_resumes_from_the_checkpoint_after_a_crash_and_a_hand_over(
     cluster.wait_status("work", first["slot"], "success")
 
 
+@pytest.mark.slow
 def test_flushed_checkpoint_survives_an_immediate_crash(cluster):
     job = {"name": "work", "do": "checkpoint_and_hold", "flush": True, "every_ms": due_in(0.2)}
     instance = cluster.spawn(job, lease=LONG_LEASE_S, heartbeat=10)

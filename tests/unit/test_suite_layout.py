@@ -2,11 +2,14 @@
 
 import re
 
+import pytest
+
 from tests.support.programs import PROJECT_ROOT
 
 IMPORT_OF_TEST_FILE = re.compile(r"^\s*(?:from|import) (?:tests\b|\.).*\btest_\w+", re.MULTILINE)
 
 
+@pytest.mark.slow
 def test_no_file_imports_a_test_file():
     found = [
         f"{path.relative_to(PROJECT_ROOT)}: {statement.strip()}"

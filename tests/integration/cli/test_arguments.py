@@ -132,6 +132,7 @@ def test_usage_error_exits_2_with_hint(cli, command_line, hint, tmp_path, monkey
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "scheme",
     [
@@ -225,6 +226,7 @@ def test_corrupt_file_is_reported_as_text_and_json(cli, tmp_path):
     assert "not a database" in result.json()["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command_line", ["runs", "purge", "pause", "resume", "run", "cancel", "reschedule --reset"])
 def test_misspelled_job_gets_suggestion_and_changes_nothing(cli, db, command_line):
     db.add_run("report")
@@ -235,6 +237,7 @@ def test_misspelled_job_gets_suggestion_and_changes_nothing(cli, db, command_lin
     assert db.store.audit_log() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command_line", ["pause", "resume", "run", "rerun", "dismiss", "cancel", "delete", "reschedule --reset"]
 )

@@ -33,6 +33,7 @@ def test_unsafe_setting_is_listed_first_with_advice(cli, db):
     assert all((finding["advice"] is None) == (finding["level"] == "fine") for finding in report["findings"])
 
 
+@pytest.mark.slow
 def test_failed_write_is_reported_with_cause(cli, db):
     with closing(sqlite3.connect(db.path, isolation_level=None)) as other:
         other.execute("BEGIN IMMEDIATE")

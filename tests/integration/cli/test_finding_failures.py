@@ -11,6 +11,7 @@ from tests.support.fast_polling import override_timing
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["failed", "overdue", "running", "paused"])
 def test_status_counts_and_filters_by_state(cli, db, state):
     db.add_run("job-ok")
@@ -26,6 +27,7 @@ def test_status_counts_and_filters_by_state(cli, db, state):
         assert [job["job"] for job in jobs] == [f"job-{state}"] * expected
 
 
+@pytest.mark.slow
 def test_status_says_when_it_omits_jobs_or_instances(cli, db):
     for number in range(101):
         db.store.put_job(f"job {number:03}", "remind", Every(days=1))

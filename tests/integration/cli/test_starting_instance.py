@@ -37,6 +37,7 @@ def test_callers_wait_longer_than_the_first_report_takes():
     assert 2 * Timing().presence_debounce_ms <= FIRST_REPORT_DELAY_MS
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_instance")
 @pytest.mark.parametrize(
     "command_line", ["run --detach", "pause", "resume", "cancel", "reschedule --every 1h", "runs", "purge"]

@@ -117,6 +117,7 @@ def test_job_without_running_instance_shows_last_seen(cli, db):
     assert "no running instance has this job; last seen " in result.out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("progress", "expected"),
     [

@@ -32,6 +32,7 @@ def test_running_attempt_is_named_once_it_exceeds_the_limit(cli, db, ago, is_nam
         assert (TIMEOUT in text, STILL_RUNNING in text) == (is_named, is_named)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("afterwards", ["nothing", "running", "success", "interrupted"])
 @pytest.mark.parametrize(("renewed_for", "is_hang"), [(10, False), (90, True)])
 def test_expired_attempt_is_named_after_a_hang_but_not_after_a_crash(cli, db, afterwards, renewed_for, is_hang):

@@ -64,6 +64,7 @@ def test_each_stage_of_a_run_is_reported_once(db):
     assert db.poll_changes() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_runs", [1, 2, 30])
 @pytest.mark.parametrize("unfinished", [0, 1, 2])
 def test_all_runs_between_polls_are_reported_without_reading_other_jobs(db, new_runs, unfinished):

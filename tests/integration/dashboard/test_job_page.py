@@ -129,6 +129,7 @@ def test_custom_schedule_has_no_list_of_next_runs_and_no_preview(records):
     assert "Next runs unknown" in submit(records, "reschedule", "custom", preview="1").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("schedule", "warns"), [(Every(days=1), True), (At(START + HOUR), False)])
 def test_preview_warns_if_a_job_would_no_longer_repeat(records, schedule, warns):
     records.put("digest", schedule)

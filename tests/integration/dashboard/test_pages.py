@@ -127,6 +127,7 @@ def test_unknown_page_and_job_are_not_found(store):
     assert "Did you mean 'sync'?" in response.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [HOSTILE_MARKUP, HOSTILE_MARKUP * 60, "x" * 4096, "\n" * 500, CONTROL_CHARACTERS + HOSTILE_MARKUP],

@@ -103,6 +103,7 @@ def test_hand_over_is_not_an_error(scheduler, exporter):
     assert attempt.events == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("check", "outcome"), [(True, "failed"), (False, "interrupted")])
 def test_command_that_fails_during_stop_has_the_outcome_of_its_run(scheduler, exporter, tmp_path, check, outcome):
     started, go = tmp_path / "started", tmp_path / "go"

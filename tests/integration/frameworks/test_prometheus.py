@@ -99,6 +99,7 @@ def scheduler(tmp_path):
     scheduler.stop()
 
 
+@pytest.mark.slow
 def test_runs_update_instance_and_store_metrics(scheduler, registry):
     name = 'prix "été" \\ 1'
     scheduler.every(days=1, catch_up=0, name=name)(lambda: None)
@@ -267,6 +268,7 @@ def test_stored_jobs_are_counted_by_handler_from_a_bounded_sample(monkeypatch):
         assert [metrics[f"leaselib_handler_{gauge} {handler}"] for gauge in gauges] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("paused", [False, True])
 @pytest.mark.parametrize("handlers", [(), ("mail",), ("mail", "payout")])
 def test_backlog_of_one_handler_does_not_hide_the_overdue_jobs_of_another(handlers, paused):
@@ -411,6 +413,7 @@ def test_store_is_read_on_the_first_scrape_and_then_cached(registry):
         execute.assert_not_called()
 
 
+@pytest.mark.slow
 def test_last_successes_of_failing_jobs_are_read_in_batches():
     store = MemoryStore()
     for number in range(200):

@@ -33,6 +33,7 @@ def closed_port():
         yield reserved.getsockname()[1]
 
 
+@pytest.mark.slow
 def test_slow_lookup_times_out_and_its_result_serves_the_retry(named_store, resolver):
     resolver.responding.clear()
     for operation in (named_store.ping, named_store.create_schema, named_store.diagnose):
@@ -100,6 +101,7 @@ def test_service_file_can_list_several_hosts(server, closed_port, make_store, tm
     make_store("postgresql:///?service=jobs").ping()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("location", "message", "transient"),
     [

@@ -37,6 +37,7 @@ def reset_password(server, url):
     server.sql(f"ALTER ROLE app PASSWORD '{TOKEN}'")
 
 
+@pytest.mark.slow
 def test_each_new_connection_uses_the_current_password(server, url, make_store):
     tokens = [TOKEN]
     store = make_store(url, password=lambda: tokens[-1])
@@ -94,6 +95,7 @@ def test_invalid_password_argument_is_rejected(location, password):
     assert "s3cret" not in str(caught.value)
 
 
+@pytest.mark.slow
 def test_password_function_does_not_make_other_errors_transient(url, make_store):
     store = make_store(url.rpartition("/")[0] + "/missing", password=lambda: TOKEN)
     with pytest.raises(StoreError, match="does not exist") as caught:

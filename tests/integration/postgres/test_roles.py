@@ -9,6 +9,7 @@ from tests.support.postgres_servers import pgbouncer
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.slow
 def test_role_applies_through_pgbouncer_and_does_not_outlast_the_transaction(server, make_store):
     server.sql('''CREATE ROLE "shop's Owner"''', '''GRANT CREATE ON DATABASE postgres TO "shop's Owner"''')
     with pgbouncer(server, pool=1) as bouncer:
@@ -26,6 +27,7 @@ def test_unknown_role_is_a_permanent_error(server, make_store):
     assert not raised.value.transient
 
 
+@pytest.mark.slow
 def test_startup_parameter_that_pgbouncer_rejects_is_a_permanent_error(server, make_store):
     with pgbouncer(server) as bouncer, pytest.raises(StoreError, match="unsupported startup parameter") as raised:
         make_store(f"{bouncer.url()}?options=-c%20role%3Dpostgres").ping()

@@ -18,7 +18,7 @@ from tests.support.sql_stores import (
     start_run,
 )
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 def test_instances_create_the_schema_concurrently_through_pgbouncer(server, make_store):

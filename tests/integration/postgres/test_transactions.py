@@ -30,7 +30,7 @@ from tests.support.sql_stores import (
 )
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 EXPIRE_LEASES = "UPDATE leaselib.runs SET lease_end_ms = 0"
 WAITING_FOR_LOCK = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
@@ -274,7 +274,6 @@ def test_aborted_transaction_raises_the_drivers_error(operation, app_connection)
         operation(app_connection)
 
 
-@pytest.mark.slow
 def test_each_run_has_one_effect_although_runners_are_killed_and_frozen(server, store, effects):
     command = [sys.executable, "-m", crash_program.__name__, server.url()]
     result = subprocess.run(command, cwd=PROJECT_ROOT, capture_output=True, text=True, timeout=110)

@@ -11,7 +11,7 @@ from tests.support.redis_servers import ALL_LABELS, RedisCluster, RedisServer, p
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 def test_script_declares_every_key(server, connect):
@@ -70,7 +70,6 @@ def test_disabled_command_is_not_blamed_on_stored_data(label, command, tmp_path,
         assert_permanent(lambda: claim(store, current_second()), "rejected a command that leaselib needs")
 
 
-@pytest.mark.slow
 def test_script_replication_error_names_the_setting(connect):
     oldest = program("redis-oldest")
     if not oldest.version.startswith("6."):

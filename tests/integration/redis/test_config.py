@@ -270,6 +270,7 @@ def test_password_is_absent_from_repr_and_errors(url: str) -> None:
     assert CANARY not in mask_url(url)
 
 
+@pytest.mark.slow
 def test_missing_driver_error_names_the_extra(tmp_path: Path) -> None:
     (tmp_path / "redis.py").write_text("raise ImportError('No module named redis')")
     code = (
@@ -295,6 +296,7 @@ def test_unescaped_password_is_not_parsed_as_another_component(secret: str) -> N
             RedisStore(form.format(secret))
 
 
+@pytest.mark.slow
 @seed(1)
 @given(username=st.text(min_size=1), password=st.text(min_size=1))
 def test_percent_encoded_credentials_round_trip(username, password):
@@ -302,6 +304,7 @@ def test_percent_encoded_credentials_round_trip(username, password):
     assert (options["username"], options["password"]) == (username, password)
 
 
+@pytest.mark.slow
 @seed(1)
 @given(
     scheme=st.sampled_from(["redis", "rediss", "unix", "redis+sentinel", "redis+cluster"]),

@@ -113,6 +113,7 @@ def test_unverified_remote_connection_is_a_warning(url, level):
     assert _diagnostics.evaluate_transport(parse_config(url)).level == level
 
 
+@pytest.mark.slow
 def test_check_follows_changes_to_a_real_server(server, store, capsys):
     admin = server.client()
     admin.config_set("appendonly", "yes")
@@ -176,6 +177,7 @@ def test_check_reports_missing_write_permission(server, store, capsys):
     assert (worst["level"], worst["what"]) == (ERROR, "writes")
 
 
+@pytest.mark.slow
 def test_each_missing_permission_is_named_and_nothing_is_written(server, store, connect):
     put_due_job(store, "job")
     before = server.contents()
@@ -189,6 +191,7 @@ def test_each_missing_permission_is_named_and_nothing_is_written(server, store, 
     assert server.contents() == before
 
 
+@pytest.mark.slow
 def test_older_acl_is_an_error_once_the_cluster_has_stored_jobs(cluster, connect):
     store = connect(create_user(cluster))
     finding = finding_for(store, "permissions")

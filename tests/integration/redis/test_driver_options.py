@@ -105,6 +105,7 @@ def test_provider_may_return_only_a_password(primary, connect):
     assert connect(primary.url(), credential_provider=Provider(lambda: ("s3cret",))).ping()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["redis", "redis+cluster"])
 @pytest.mark.parametrize(
     ("fetch", "message"),

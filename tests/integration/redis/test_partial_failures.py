@@ -212,6 +212,7 @@ def test_command_that_only_a_proxy_denies_is_reported(primary, connect):
         store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["false", "'?'"])
 def test_node_without_a_host_name_and_hash_slots_without_a_node(primary, gateway, sharded, host):
     gateway.reply(f"{{{{0, 0, {{{host}, {primary.port}}}}}}}", "CLUSTER")

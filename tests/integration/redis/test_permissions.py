@@ -45,6 +45,7 @@ def test_advised_acl_grants_exactly_the_commands_in_use():
     assert ACL_RULES.split() == [*PUBLISHED_ACL.split(), "+zrangebylex", "+zlexcount", "+zcount", "+scard", "+info"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["+hset", "+eval", "~leaselib:*", "+zrevrangebyscore", "+wait"])
 def test_missing_permission_is_a_permanent_error(server, connect, rule):
     store = connect(create_user(server, without=[rule]), wait_replicas=1)
@@ -69,6 +70,7 @@ def test_read_only_user_can_read_but_not_manage_jobs(server, store, connect):
     assert_read_only(store, connect(url), "denied permission")
 
 
+@pytest.mark.slow
 def test_read_only_commands_write_nothing(server, store, capsys):
     win(store, due(store))
     before = server.contents()

@@ -14,7 +14,7 @@ from tests.support.redis_data import MILLISECOND, current_second, succeeds
 from tests.support.redis_servers import replica_of, wait_for_sync
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 @pytest.fixture
@@ -81,7 +81,6 @@ def test_refusals_heartbeats_and_reads_do_not_wait(primary, store, connect):
     assert "cmdstat_wait" not in primary.client().info("commandstats")
 
 
-@pytest.mark.slow
 def test_stalled_replica_blocks_wins_finishes_and_probes(primary, replica, replication_link, connect):
     impatient = connect(primary.url(), wait_replicas=1, wait_timeout=0.1)
     patient = connect(primary.url(), wait_replicas=1, wait_timeout=5)
@@ -107,7 +106,6 @@ def test_probe_waits_for_replicas(primary, connect):
     assert_unreplicated(connect(primary.url(), wait_replicas=1, wait_timeout=0.01).probe)
 
 
-@pytest.mark.slow
 def test_replica_wait_is_limited_by_the_request_timeout(primary, connect):
     waiting = connect(primary.url(), wait_replicas=1, wait_timeout=60)
     started = time.monotonic()

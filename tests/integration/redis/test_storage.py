@@ -36,11 +36,13 @@ def test_session_server_supports_all_operations(connect):
     exercise_store(connect(session_url(), namespace=f"leaselib-test-{secrets.token_hex(4)}"))
 
 
+@pytest.mark.slow
 def test_job_names_may_contain_special_characters(store):
     for job in ("job", "{", "}", "{}", "{a}b", "a:b", "a b", "a%b", "*", "\\", '"', "'; DROP", "é" * 200, "💥" * 200):
         exercise_store(store, job)
 
 
+@pytest.mark.slow
 def test_unix_socket(connect):
     with tempfile.TemporaryDirectory() as directory:  # tmp_path can exceed the length limit for socket paths.
         path = f"{directory}/my redis.sock"

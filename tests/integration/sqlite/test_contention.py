@@ -105,6 +105,7 @@ def test_slow_writers_share_the_file_fairly(path):
         assert min(shares) > statistics.mean(shares) / 2, shares
 
 
+@pytest.mark.slow
 def test_busy_threads_do_not_starve_heartbeats(path):
     def complete_run(worker, number):
         assert claim(store, f"job{worker}", slot(number), "token") == "won"

@@ -104,6 +104,7 @@ def test_reads_do_not_wait_for_writers(store, db):
         assert store.jobs(timeout=0.5) == []
 
 
+@pytest.mark.slow
 def test_retries_become_more_frequent_while_the_file_stays_locked(store, db, fake_time):
     db.execute("BEGIN IMMEDIATE")
     with raises_transient("database is locked"):
@@ -129,6 +130,7 @@ def test_slow_write_is_followed_by_a_cooldown(store, fake_time, monkeypatch):
     assert fake_time.sleeps == [pytest.approx(0.0025)]
 
 
+@pytest.mark.slow
 def test_lock_of_an_abandoned_connection_is_freed_after_a_timeout(store, request):
     store.ping()
     gc.disable()
@@ -163,6 +165,7 @@ def test_timeout_at_the_gate_affects_only_that_call(store):
     assert not store._write_gate.lock.locked()
 
 
+@pytest.mark.slow
 def test_garbage_collected_store_closes_its_file(path):
     store = SQLiteStore(path)
     store.ping()
@@ -205,6 +208,7 @@ def test_wait_for_a_frozen_holder_is_short_and_mostly_asleep(descriptors, fake_t
     assert 0.001 < spinning_s < sum(fake_time.sleeps) / 5
 
 
+@pytest.mark.slow
 def test_retries_bypass_the_advisory_lock(store, db, fake_time, monkeypatch):
     acquire = Mock()
     monkeypatch.setattr(_locking, "acquire_advisory_lock", acquire)

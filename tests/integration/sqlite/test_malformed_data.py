@@ -112,6 +112,7 @@ def sample(tmp_path):
     sample.store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", ["running", pytest.param("ended", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("column", MALFORMED_VALUES)
 def test_malformed_run_causes_an_error_that_names_its_job(sample, job, column):

@@ -151,6 +151,7 @@ def test_confirm_raises_aborted_after_a_takeover(store, db):
     assert reasons == ["refused"]
 
 
+@pytest.mark.slow
 def test_takeover_waits_for_a_confirmed_transaction(store, db):
     slot = start_run(store, lease=0.001)
     take_over = partial(store.claim, "job", slot, "t2", "r", takeover_of=1)
@@ -186,6 +187,7 @@ def test_connection_without_a_transaction_is_not_left_with_the_write_lock(store,
             assert db.execute(INSERT_EFFECT).rowcount == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", [True, False], ids=["commit", "rollback"])
 @pytest.mark.parametrize("style", ["engine.begin", "session"])
 @pytest.mark.parametrize("steps", ["write confirm finish", "confirm write finish", "finish write"])

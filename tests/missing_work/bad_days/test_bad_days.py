@@ -52,6 +52,7 @@ def test_defects_of_release_0_5_are_detected(tmp_path):
         assert problem in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1], ids=["code", "stored"])
 def test_failing_repair_ends_and_can_be_dismissed(seed):
     day = bad_day.Day(seed)

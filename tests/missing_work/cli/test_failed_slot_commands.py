@@ -35,6 +35,7 @@ def test_queued_reruns_are_not_suggested_again(cli, db, slots):
     assert "2 queued reruns, which will run" in cli("dismiss", db.url, "report", "--all-failures").out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [[], ["report"], ["--prefix", "rep"]])
 def test_failed_slots_are_dismissed_singly_and_together(cli, db, slots, selection):
     assert cli("dismiss", db.url, "report", format_iso(slots[0])).code == 0
@@ -56,6 +57,7 @@ def test_failures_of_a_handler_suggest_a_repair_of_only_its_jobs(cli, db, slots,
     assert [row["job"] for row in cli(*suggested("rerun", output), "--json").json()["plan"]] == ["mail:1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["status", "status report", "failures", "failures --handler mail"])
 def test_suggested_dismissal_drops_the_work_of_only_one_job(cli, db, slots, command):
     for job in ("mail:1", "mail:2"):

@@ -89,6 +89,7 @@ def test_one_slot_or_all_slots_of_a_job_can_be_dismissed(cli, db):
     assert cli("dismiss", db.url, "sync").out == "Job sync has no lost slots.\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "answer", "kept"),
     [

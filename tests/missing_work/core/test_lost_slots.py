@@ -66,6 +66,7 @@ def test_slot_waits_for_a_worker_until_the_next_slot_but_not_through_downtime(ki
         assert (world.run(slot_ms).status, lost(world), skips(*instances)) == ("success", [], [])
 
 
+@pytest.mark.slow
 @both_kinds
 def test_slots_that_no_instance_could_run_are_recorded_and_reported_once(kind):
     world = World()
@@ -193,6 +194,7 @@ def test_one_off_that_has_started_is_completed_before_what_is_put_next(following
     assert len(b.events("success")) >= 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 @pytest.mark.parametrize("phase_ms", range(100, 2_000, 400))
 def test_one_off_whose_runner_leaves_after_the_job_has_become_recurring_is_completed(ending, phase_ms):
@@ -211,6 +213,7 @@ def test_one_off_whose_runner_leaves_after_the_job_has_become_recurring_is_compl
     assert b.events("success")[-1].slot_ms > world.store_ms - 2_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lease", [2, 30])
 @pytest.mark.parametrize(("overlap", "outcome"), [("skip", ("skip", "overlap")), ("allow", ("start", "scheduled"))])
 def test_slots_beside_a_running_one_off_follow_the_overlap_option(lease, overlap, outcome):
@@ -267,6 +270,7 @@ def test_takeover_after_an_edit_keeps_the_options_of_the_run():
     assert (b.events("start"), world.run(START_MS).error) == ([], "max_attempts")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["job", "handler"])
 def test_heartbeat_of_a_run_determines_its_takeover_bound(where):
     short = {"lease": 1.2, "heartbeat": 0.1}
@@ -426,6 +430,7 @@ def test_pause_beyond_the_end_of_a_schedule_runs_and_loses_nothing():
     assert not {"due", "failed", "lost"} & world.metadata().keys()
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("target", ["job", None], ids=["by name", "all jobs"])
 @pytest.mark.parametrize("max_late", [20, 60])

@@ -9,6 +9,7 @@ from tests.support.incidents import after_downtime, both_kinds, lost, queue_reru
 from tests.support.stored_runs import state_of
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 @pytest.mark.parametrize("downtime_ms", [0, MINUTE_MS], ids=["taken over", "superseded"])
@@ -36,6 +37,7 @@ def test_slot_stays_lost_while_its_rerun_runs_and_after_it_has_failed(kind):
     assert queue_reruns(world, "lost") == 1
 
 
+@pytest.mark.slow
 @both_kinds
 def test_slot_is_unlisted_as_soon_as_its_rerun_has_succeeded(kind):
     world, a = rerun_of_a_lost_slot(kind, Work(15_000))
@@ -56,6 +58,7 @@ def test_cancelling_queued_reruns_leaves_their_slots_lost(kind):
     assert lost(world) == before
 
 
+@pytest.mark.slow
 @both_kinds
 def test_failing_reruns_do_not_keep_other_slots_waiting(kind):
     world, _ = after_downtime(kind, 51)

@@ -102,6 +102,7 @@ def test_late_run_is_still_handed_over_after_its_queue_was_listed(kind):
     assert (world.run(backlog.slots[0]).status, backlog.lost()) == ("success", [1, 2, 3])
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("fault", [lost_request, lost_response])
 @pytest.mark.parametrize("step", ["ClaimRequest", "UpdateJobMetadata"])

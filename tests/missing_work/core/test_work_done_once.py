@@ -31,6 +31,7 @@ def assert_is_healthy(job):
 # Extra runs of a recurring job
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("then", ["nothing", "hand-over", "export"])
 @pytest.mark.parametrize("repair", ["failed", "failures"])
@@ -96,6 +97,7 @@ def test_slot_of_the_former_schedule_is_no_extra_run_after_a_takeover():
 # covers_missed
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_one_extra_run_serves_all_queued_reruns(kind, overlap):
@@ -231,6 +233,7 @@ def test_dismissed_one_off_is_not_rerun_in_bulk(ending):
     assert not job.view.failed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failures", "minutes", "listed", "warns"),
     [(3, 60, 3, True), (2, 60, 2, True), (3, 7, 2, True), (3, 2, 1, False)],

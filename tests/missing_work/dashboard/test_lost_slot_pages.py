@@ -52,6 +52,7 @@ def test_only_the_plan_that_was_shown_is_carried_out(store):
     assert repaired(store) == ["sync:1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["rerun_all_lost", "dismiss_all"])
 @pytest.mark.parametrize(
     ("search", "denied", "expected"), [("", None, JOBS), ("SYNC", None, JOBS[1:]), ("", "sync:2", JOBS[:2])]
@@ -82,6 +83,7 @@ def test_repeated_rerun_queues_nothing_and_says_so(store):
     assert queued_slots(store, "sync:1") == [to_ms(START + hours * HOUR) for hours in (1, 2, 3)]
 
 
+@pytest.mark.slow
 def test_any_slot_of_a_gap_can_be_rerun(tmp_path):
     slots = []
     scheduler = Scheduler(f"sqlite:///{tmp_path}/jobs.db")

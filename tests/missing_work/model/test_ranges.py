@@ -26,6 +26,7 @@ def job(schedule, lost):
     return JobState("sync", metadata={"version": "1", "stored": stored, "lost": lost or []})
 
 
+@pytest.mark.slow
 @seed(1)
 @given(st.lists(st.sampled_from(SLOTS_MS), min_size=1, unique=True))
 def test_removing_slots_leaves_exactly_the_others(rerun_ms):

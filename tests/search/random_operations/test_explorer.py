@@ -13,6 +13,7 @@ QUICK_SEEDS = range(400)
 MORE_SEEDS = range(400, 1_500)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [QUICK_SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.release)], ids=["quick", "more"]
 )

@@ -25,6 +25,7 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
     [

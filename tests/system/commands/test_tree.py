@@ -42,6 +42,7 @@ def test_cancel(start_job, server):
         assert is_disconnected(connection)
 
 
+@pytest.mark.slow
 def test_crash(start_python, server):
     instance = start_python("-c", INSTANCE, *command(server))
     with server.accept()[0] as connection:

@@ -81,12 +81,14 @@ def test_run_id_depends_on_the_check_the_job_and_the_slot():
     assert len(run_ids) == 4
 
 
+@pytest.mark.slow
 @seed(1)
 @given(st.text(min_size=1, max_size=200))
 def test_every_name_has_a_valid_slug(job):
     assert re.fullmatch("[a-z0-9_-]{1,100}", slugify(job))
 
 
+@pytest.mark.slow
 @seed(1)
 @given(st.from_regex("[a-z0-9_-]{1,100}", fullmatch=True))
 def test_valid_slug_is_unchanged(job):

@@ -14,6 +14,7 @@ from tests.support.core_scenarios import (
 from tests.support.harness import START_MS, Work, World, spec, transient_error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["a", "abc"])
 @pytest.mark.parametrize("error", [transient_error("timed out"), locked()], ids=["store", "job"])
 def test_failing_heartbeats_do_not_bypass_the_limit(names, error):

@@ -17,6 +17,7 @@ def test_claim_needs_a_free_worker():
     assert len(world.sent("claim")) == len(a.events("start")) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("off_ms", [-90, 0, 90])
 def test_slot_without_a_worker_within_max_late_is_skipped_as_busy(off_ms: int):
     world = World()
@@ -80,6 +81,7 @@ def test_run_in_the_future_does_not_hide_a_busy_skip():
     assert {event.reason for event in busy.events("skip")} == {"busy"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("catch_up", [0, 300])
 def test_claim_that_is_delayed_on_its_way_starts_nothing(catch_up):
     world = World()

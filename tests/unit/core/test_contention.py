@@ -66,6 +66,7 @@ def test_single_instance_keeps_the_order_of_its_jobs_and_previews_nothing():
     assert world.sent("preview") == []
 
 
+@pytest.mark.slow
 def test_instances_stop_competing_for_the_same_slots():
     world = cluster("abc")
     world.advance(MINUTE_MS)
@@ -83,6 +84,7 @@ def test_preview_is_limited_and_travels_only_with_claims():
     assert {request.sent_ms for request in previews} <= {request.sent_ms for request in world.sent("claim", "b")}
 
 
+@pytest.mark.slow
 def test_slots_that_are_not_due_are_not_previewed():
     world = cluster("abc", jitter=1)
     world.advance(MINUTE_MS)
@@ -100,6 +102,7 @@ def test_runs_that_were_never_claimed_are_taken_over_in_time():
     assert Counter((event.job, event.slot_ms) for event in b.events("success")) == once_each(SLOT_MS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [StoreError("timed out", transient=True), StoreError("malformed", job="job0")])
 def test_failed_preview_drops_no_claim(error):
     world, _ = behind_another_instance()
@@ -127,6 +130,7 @@ def test_store_without_previews_receives_every_claim():
     assert sorted(request.job for request in world.sent("claim", "b")) == sorted(JOBS)
 
 
+@pytest.mark.slow
 def test_stored_jobs_run_once_with_a_fraction_of_the_claims_and_are_unloaded():
     world = cluster("")
     instances = [world.instance(name=name, share=None) for name in "abcdef"]

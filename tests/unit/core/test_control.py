@@ -218,6 +218,7 @@ def test_overdue_scan_waits_until_jobs_have_caught_up(event):
     assert a.overdue_scans in (1, 2)  # These 60 seconds are part of two minutes.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "share", [pytest.param(0.0, marks=pytest.mark.slow), pytest.param(0.5, marks=pytest.mark.slow), 0.99]
 )

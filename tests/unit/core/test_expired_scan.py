@@ -19,9 +19,10 @@ from tests.support.core_scenarios import (
     without_catch_up,
 )
 from tests.support.harness import START_MS, Work, World, spec
+from tests.support.tiers import slow_except
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", slow_except(range(5), 0))
 def test_scans_are_one_to_two_heartbeats_apart(seed: int):
     world, _, _ = runner_and_backup(share=None, seed=seed)
     world.advance(200_000)
@@ -32,6 +33,7 @@ def test_scans_are_one_to_two_heartbeats_apart(seed: int):
     assert len(set(gaps)) > 10, "the times are random"
 
 
+@pytest.mark.slow
 def test_backup_requests_do_not_grow_with_the_number_of_runs():
     world = World()
     world.work = lambda instance, attempt: Work(600_000)

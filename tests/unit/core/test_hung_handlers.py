@@ -50,6 +50,7 @@ def test_store_decides_whether_a_hung_handler_may_still_finish(others: int, repo
     assert a.free_workers == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "seen"), [(None, False), (None, True), ("boom", False)])
 @pytest.mark.parametrize("cause", ["hang", "cancel"])
 def test_closed_run_needs_no_rerun_once_its_handler_has_done_the_work(cause, error, seen):

@@ -49,6 +49,7 @@ def late_day(kind, names, obstacle, work_ms, job_count=1):
 @pytest.mark.parametrize("names", ["a", pytest.param("abc", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("obstacle", ["lock", "outage", "freeze"])
 class TestJobThatWasHeldUp:
+    @pytest.mark.slow
     @pytest.mark.parametrize("work_ms", [20, 2_000])
     def test_skips_only_a_slot_that_becomes_due_during_a_run(self, kind, names, obstacle, work_ms):
         world, events = late_day(kind, names, obstacle, work_ms)
@@ -61,6 +62,7 @@ class TestJobThatWasHeldUp:
             assert previous.started_at < from_ms(slot_ms) <= previous.ended_at
         assert world.run(END_MS).started_at < from_ms(END_MS + 1_000)
 
+    @pytest.mark.slow
     def test_does_not_stay_behind_if_it_is_longer(self, kind, names, obstacle):
         world, events = late_day(kind, names, obstacle, work_ms=7_000)
         reasons = {event.reason for event in events if event.name == "skip"}
@@ -111,6 +113,7 @@ def test_queued_rerun_does_not_make_held_slots_overlap():
     assert [event.slot_ms - START_MS for event in a.events("start")[:4]] == [5_000, 10_000, 15_000, 20_000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize(
     "outage_ms",

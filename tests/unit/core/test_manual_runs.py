@@ -105,6 +105,7 @@ def test_manual_run_after_an_outage_does_not_supersede_a_healthy_run():
     assert a.summary("lost", "success") == [("success", None)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_ms", [0, 10, 1_000, 3_000, 5_000])
 @pytest.mark.parametrize("began_ms", [1_000, 16_000, 29_000])
 def test_manual_run_on_an_instance_that_was_idle_during_an_outage_supersedes_nothing(began_ms: int, after_ms: int):

@@ -158,6 +158,7 @@ def test_slots_start_immediately_after_an_outage_shorter_than_the_lease():
     assert a.summary("start") == [("start", "scheduled")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("permanent", [False, True])
 def test_slots_resume_after_an_outage_even_if_state_queries_keep_failing(permanent: bool):
     world = World()

@@ -138,6 +138,7 @@ def test_job_added_after_startup_is_caught_up():
     assert a.summary("start") == [("start", "catch-up")]
 
 
+@pytest.mark.slow
 def test_job_states_are_loaded_in_groups_without_removed_jobs():
     world = World()
     a = world.instance(*(spec(f"job{n}", every=86_400) for n in range(1_000)), start=False)

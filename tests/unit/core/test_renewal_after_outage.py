@@ -209,6 +209,7 @@ def test_random_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_outage(random.Random(seed)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", release_except(range(60), 0))
 def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_shard_outage(random.Random(seed)) == []

@@ -9,6 +9,7 @@ from tests.support.core_scenarios import HEARTBEAT_MS, running_attempt, set_chec
 from tests.support.harness import START_MS, Work, World, spec
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("catch_up", [0, 300])
 @pytest.mark.parametrize("others", [0, 1])
 def test_long_run_resumes_after_a_restart(catch_up: int, others: int):
@@ -37,6 +38,7 @@ def test_long_run_resumes_after_a_restart(catch_up: int, others: int):
     assert (run.status, run.ended_at) == ("success", run.started_at + timedelta(seconds=90))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("catch_up", [0, 300])
 @pytest.mark.parametrize("workers", [1, 2])
 @pytest.mark.parametrize("end", ["stop", "kill"])

@@ -5,6 +5,7 @@ import pytest
 from leaselib import Every
 from leaselib._util.clock import to_ms
 from tests.support.harness import START_MS, Work, World, spec
+from tests.support.tiers import slow_except
 
 HOUR_MS = 3_600_000
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
@@ -66,7 +67,7 @@ def test_lone_restart_takes_over_as_soon_as_the_lease_ends(kind):
 
 
 @both_kinds
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", slow_except(range(4), 0))
 def test_restart_of_all_instances_resumes_the_run_before_the_next_slot(kind, seed):
     site = Site(kind, others=2, every=60, seed=seed)
     site.world.advance(26_000)

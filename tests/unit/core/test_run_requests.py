@@ -29,6 +29,7 @@ def requested_slots(world):
     return [request.slot_ms for request in run_requests_of(world.metadata()).values()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_simultaneous_requests_each_get_a_run_of_their_own(overlap):
     world = World()

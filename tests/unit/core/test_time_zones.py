@@ -25,6 +25,7 @@ def test_job_runs_once_per_local_time_and_the_mismatch_is_explained_once(overlap
     assert len(b.events("start")) == 3
 
 
+@pytest.mark.slow
 def test_instance_with_a_later_slot_takes_over_the_run_for_the_same_local_time():
     world = World()
     world.advance(60_000)

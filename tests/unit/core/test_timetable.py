@@ -10,6 +10,7 @@ from tests.support.core_scenarios import SLOT_MS, without_catch_up
 from tests.support.harness import START_MS, JobSpec, Work, World, lost_response, spec
 
 
+@pytest.mark.slow
 def test_each_slot_runs_once_among_three_instances():
     world = World()
     instances = [world.instance(without_catch_up(jitter=1), name=name, share=None) for name in "abc"]
@@ -18,6 +19,7 @@ def test_each_slot_runs_once_among_three_instances():
     assert slots == [START_MS + n * 60_000 for n in range(1, 11)]
 
 
+@pytest.mark.slow
 def test_same_seed_gives_the_same_history():
     def history(seed: int) -> list[tuple[int, str, str]]:
         world = World(seed)
@@ -55,6 +57,7 @@ def test_slots_follow_the_store_clock():
     assert [event.slot_ms for event in a.events("start")] == [SLOT_MS - 3_600_000]
 
 
+@pytest.mark.slow
 def test_exhausted_schedule_claims_nothing_more():
     class Once(Every):
         __slots__ = ()
@@ -220,6 +223,7 @@ def test_slot_that_runs_long_after_a_freeze_is_a_catch_up():
     assert [(event.slot_ms - START_MS, event.reason) for event in a.events("start")[1:]] == [(120_000, "catch-up")]
 
 
+@pytest.mark.slow
 def test_stored_job_does_not_keep_other_jobs_from_replanning_after_the_clock_is_set_back():
     world = World()
     a = world.instance()

@@ -291,6 +291,7 @@ other_lines = st.sampled_from(["", "# note", "A=1", "CRON_TZ=Asia/Tokyo", "SHELL
 files = st.lists(job_lines | other_lines, unique=True, max_size=8)
 
 
+@pytest.mark.slow
 @seeded
 @given(files, st.data())
 def test_name_does_not_depend_on_other_lines(lines, data):
@@ -300,6 +301,7 @@ def test_name_does_not_depend_on_other_lines(lines, data):
         assert f"{job.schedule.expression} {job.text}" == shuffled[job.line - 1]
 
 
+@pytest.mark.slow
 @seeded
 @given(
     files,

@@ -26,6 +26,7 @@ assert list(main_stack()) and not gc.isenabled()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.system
 def test_garbage_collection_cannot_deadlock_the_process():
     subprocess.run([sys.executable, "-c", COLLECT_WHILE_READING], cwd=PROJECT_ROOT, check=True, timeout=30)

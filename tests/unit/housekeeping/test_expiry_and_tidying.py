@@ -129,6 +129,7 @@ def test_newest_definition_stays_although_its_holder_is_gone(records):
     assert list(registrations_of(records.metadata("job"))) == ["v1", "v2"]
 
 
+@pytest.mark.slow
 def test_schedulers_remove_the_job_that_a_deploy_dropped():
     store = MemoryStore()
 

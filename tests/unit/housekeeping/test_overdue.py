@@ -223,6 +223,7 @@ def scanning_scheduler(store, runner, events):
     return scheduler
 
 
+@pytest.mark.slow
 def test_many_schedulers_emit_each_slot_once(abandoned_store, caplog):
     def election_count():
         return len(abandoned_store.list_entries(EntryKind.SCAN_ELECTION))

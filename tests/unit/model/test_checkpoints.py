@@ -109,6 +109,7 @@ OVERSIZED_VALUES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OVERSIZED_VALUES)
 def test_oversized_value_is_rejected_without_being_serialized(kind):
     value = OVERSIZED_VALUES[kind]()

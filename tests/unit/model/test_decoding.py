@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
@@ -14,12 +15,14 @@ SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_
 VALUES = SCALARS | st.lists(SCALARS, max_size=5)
 
 
+@pytest.mark.slow
 @seed(1)
 @given(st.builds(RunKey, job=st.text(), slot_ms=st.integers()))
 def test_run_key_round_trips(key):
     assert RunKey.decode(key.encode()) == key
 
 
+@pytest.mark.slow
 @seed(1)
 @given(VALUES | st.fixed_dictionaries({"job": VALUES, "verb": st.just("run"), "by": st.just("ann"), "slot_ms": VALUES}))
 @example([1, None, "pages", 5])
@@ -29,6 +32,7 @@ def test_entry_is_skipped_or_round_trips(value):
             assert entry_type.decode(decoded.encode()) == decoded
 
 
+@pytest.mark.slow
 @seed(1)
 @given(st.sampled_from(["ran", "keep", "skipped", "local", "paused", "schedule", "unknown"]), VALUES)
 @example("paused", [2**53, 0, "ann", ""])

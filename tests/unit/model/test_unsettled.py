@@ -98,6 +98,7 @@ def settled_in_each_way(minute):
     yield [run(minute * M)], {"skipped": [(minute + 1) * M, "late", 1]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("due", range(3, 12))
 def test_record_and_instance_agree_while_the_due_time_is_right(due):
     positions_ms = [minute * M + offset_ms for minute in range(12) for offset_ms in (0, 1)]

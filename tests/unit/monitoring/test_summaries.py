@@ -196,6 +196,7 @@ def test_error_is_still_shown_while_the_next_run_is_under_way(records):
     assert overview(records.store)[0].last_error == "ValueError: boom"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [handler_summaries, upcoming_runs, failure_groups])
 def test_number_of_jobs_read_does_not_grow_with_the_waiting_ones(records, read):
     counts = []

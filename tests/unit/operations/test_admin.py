@@ -89,6 +89,7 @@ def test_run_now_fails_immediately_without_an_instance(store: MemoryStore) -> No
         store.run_now("sync")
 
 
+@pytest.mark.slow
 def test_requested_run_reports_progress_and_keeps_its_result_when_cancelled() -> None:
     def work(ctx: RunContext) -> dict[str, int]:
         ctx.progress(1, 4, "invoices")

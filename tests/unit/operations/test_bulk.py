@@ -100,6 +100,7 @@ def test_rerun_covers_a_missed_one_off_and_keeps_it_from_expiring(store):
     assert state_of(store, "late").metadata["expires"] > now_ms + 86_400_000
 
 
+@pytest.mark.slow
 def test_interrupted_rerun_can_be_repeated(store):
     names = [f"remind:{number:03}" for number in range(JOBS_PER_QUERY + 2)]
     for name in names:
@@ -146,6 +147,7 @@ REPLACEMENTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replacement", REPLACEMENTS)
 def test_new_time_or_deletion_drops_the_queued_rerun_of_a_one_off(store, replacement):
     add_failed(store, "job")
@@ -165,6 +167,7 @@ def test_missed_one_off_that_got_a_new_time_is_no_longer_lost(store, replacement
     assert bulk(store).rerun(LOST).matched == 0, "a rerun beside the run at the new time would do the work twice"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replacement", [name for name in REPLACEMENTS if name != "put recurring"])
 def test_rerun_that_is_queued_between_the_read_and_the_write_is_dropped_too(store, monkeypatch, replacement):
     add_failed(store, "job")

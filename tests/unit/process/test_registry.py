@@ -3,6 +3,8 @@
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from leaselib import MemoryStore, Scheduler
 from leaselib._process.once import once
 from leaselib._process.registry import WeakRegistry
@@ -35,6 +37,7 @@ def test_members_may_come_and_go_during_iteration():
     assert list(iterator) == [last]
 
 
+@pytest.mark.slow
 def test_schedulers_can_be_created_in_many_threads():
     def create(_):
         scheduler = Scheduler(MemoryStore())

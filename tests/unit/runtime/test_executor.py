@@ -224,6 +224,7 @@ def test_only_a_command_that_fails_during_a_stop_makes_other_errors_than_aborted
     assert not ctx._handle.is_final(Aborted("stop", reason))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("log_tail", [0, 5])
 @pytest.mark.system
 def test_output_of_a_command_is_kept_only_with_log_tail(log_tail):

@@ -166,6 +166,7 @@ def test_checkpoint_flush_outlasts_an_outage_that_the_lease_does(on_store_loss, 
         assert app.wait("success", "failed").error is None
 
 
+@pytest.mark.slow
 def test_checkpoint_flush_in_a_longer_outage_leaves_the_run_to_the_next_attempt():
     store = OutageStore()
     resumed_from = []

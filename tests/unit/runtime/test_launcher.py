@@ -70,6 +70,7 @@ def serve(tmp_path):
     return serve
 
 
+@pytest.mark.slow
 @pytest.mark.system
 def test_master_without_workers_runs_no_jobs_and_reports_that_once(serve):
     output = serve("""
@@ -202,6 +203,7 @@ def test_machine_without_a_host_name_still_has_a_runner_name(monkeypatch):
     assert run_once(lambda: None).runner.startswith("host-")
 
 
+@pytest.mark.slow
 def test_start_message_omits_the_next_slot_of_many_jobs(caplog):
     caplog.set_level(logging.INFO, "leaselib")
     scheduler, count = Scheduler("memory://", catch_up=0), MAX_JOBS_FOR_NEXT_SLOT + 1

@@ -69,6 +69,7 @@ def test_task_submitted_during_an_idle_timeout_runs_and_so_do_later_tasks():
         assert done.acquire(timeout=WAIT_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idle_timeout_s", [0, 0.0005, 0.002, 600])
 def test_tasks_run_concurrently_under_random_delays(idle_timeout_s, effort):
     generator = random.Random(idle_timeout_s)

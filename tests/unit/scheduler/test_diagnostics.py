@@ -128,6 +128,7 @@ with Scheduler("memory://", log_tail=5, catch_up=0) as scheduler:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.system
 def test_without_logging_configuration_warnings_and_the_traceback_go_to_standard_error():
     stderr = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True).stderr

@@ -204,6 +204,7 @@ def test_huge_result_is_dropped_and_the_run_succeeds():
     assert store.runs("job")[0].result is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "outcome"), [(0, "success"), (None, "success"), (2, "failed"), ("", "failed")])
 def test_exit_status_decides_the_outcome_also_for_around(status, outcome):
     commits = []

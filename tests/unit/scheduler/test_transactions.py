@@ -91,6 +91,7 @@ def run_and_collect_events(store, handler, lease=30):
     return [event for event in recorder.events if event.name not in ("start", "stopped")]
 
 
+@pytest.mark.slow
 def test_handler_may_outlive_its_lease_after_a_committed_finish(store):
     def handler(ctx):
         commit_finish(Path(store.path), ctx)

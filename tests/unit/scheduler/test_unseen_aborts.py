@@ -60,6 +60,7 @@ def test_script_that_exits_with_status_0_succeeds(cause):
         assert [(run.status, run.attempt) for run in simulation.store.runs("script")] == [("success", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["slot", "one-off", "rerun of a failure", "rerun of a loss"])
 def test_function_that_outlasts_its_cancellation_leaves_nothing_to_repair(kind):
     scheduler = Scheduler("memory://")

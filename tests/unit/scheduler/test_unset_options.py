@@ -19,6 +19,7 @@ def runs_behind_a_busy_worker(defaults, options):
         return len(simulation.store.runs("report"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "limit"), LIMITS.items())
 def test_none_lets_a_slot_wait_for_a_worker(name, limit):
     assert runs_behind_a_busy_worker({}, {name: limit}) == 0

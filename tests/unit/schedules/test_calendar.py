@@ -110,6 +110,7 @@ def test_invalid_arguments_are_refused(arguments: dict[str, Any], message: str) 
         Cron(**arguments)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None, derandomize=True)
 @given(st.sampled_from(["hour", "weekday", "day", "week"]), st.from_regex(r"(mon|last|2nd|[-,/#* =l0-3]){1,6}"))
 def test_any_field_text_is_refused_or_round_trips(name: str, text: str) -> None:

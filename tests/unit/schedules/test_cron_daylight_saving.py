@@ -495,6 +495,7 @@ ODD_CHANGES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("zone", "change"), ODD_CHANGES)
 @pytest.mark.parametrize(
     "expression",

@@ -203,6 +203,7 @@ def test_expression_has_the_vixie_cron_slots(expression: str, slots: str) -> Non
     assert found == [datetime.fromisoformat(slot).replace(tzinfo=UTC) for slot in slots.split()]
 
 
+@pytest.mark.slow
 @seed(1)
 @given(
     st.sampled_from(sorted(EXPECTED_SLOTS)),
@@ -219,6 +220,7 @@ def test_expression_with_random_typo_parses_or_raises_a_short_error(text: str, n
     assert Cron(f"\ufeff'{text}'\r\n") == Cron(text.replace(" ", "\u00a0 ")) == Cron(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("index", [0, 1, 2, 3], ids=["minute", "hour", "day", "month"])
 def test_values_ranges_and_steps_match_the_oracle(index: int) -> None:
     low, high = [(0, 59), (0, 23), (1, 31), (1, 12)][index]
@@ -238,6 +240,7 @@ def test_values_ranges_and_steps_match_the_oracle(index: int) -> None:
         assert set(values) == cron_oracle.numbers(text, low, high), text
 
 
+@pytest.mark.slow
 def test_weekday_ranges_and_steps_match_the_oracle() -> None:
     texts = [str(number) for number in range(8)] + [f"*/{step}" for step in range(1, 8)]
     spans = [(a, b) for a in range(8) for b in range(8) if a % 7 != b % 7 or (a, b) == (0, 7)]

@@ -92,6 +92,7 @@ def test_zoneinfo_without_a_key_is_rejected() -> None:
         Cron("0 6 * * *", tz=nameless)
 
 
+@pytest.mark.slow
 def test_wrongly_capitalized_zone_gets_the_right_suggestion() -> None:
     for zone in sorted(name for name in available_timezones() if not re.search("localtime|GMT|UTC", name))[::15]:
         for typed in {zone.lower(), zone.upper().replace("_", " ")} - available_timezones():
@@ -194,6 +195,7 @@ def test_leap_day_is_found_across_the_year_2100(zone: str) -> None:
     assert schedule.latest(at(2104, 2, 29, 8)) == at(2096, 2, 29, 9)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "after", "slot", "following"),
     [
@@ -219,6 +221,7 @@ def test_rare_dates_are_found_in_both_directions(
         assert (schedule.next(started), schedule.latest(second)) == (first, second)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "zone"),
     [

@@ -201,6 +201,7 @@ def test_mask_url_hides_secrets(url: str, shown: str):
     assert mask_url(url) == shown
 
 
+@pytest.mark.slow
 def test_local_stores_import_no_driver():
     code = (
         "import sys; from leaselib import open_store; open_store('memory://'); open_store('sqlite:///x.db');"
@@ -327,6 +328,7 @@ def test_text_from_a_providers_console_gets_advice_without_its_password(form: st
     assert "s3cret" not in error_message(text) + mask_url(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "form",
     [

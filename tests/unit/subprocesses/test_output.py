@@ -3,6 +3,7 @@
 import logging
 from types import SimpleNamespace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ def logged_messages():
     return OutputLog(owner, "job", logging.NOTSET, "utf-8"), messages
 
 
+@pytest.mark.slow
 @settings(derandomize=True)
 @given(st.lists(st.text("aé🎉 %", min_size=1)), st.sampled_from(["\n", "\r\n"]), st.integers(1, 9))
 def test_chunk_boundaries_do_not_matter(lines, newline, size):

@@ -11,6 +11,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import escape, format_duration, format_time
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_escape_changes_only_unprintable_text(text):
     assert all(char.isprintable() or unicodedata.category(char) == "Zs" for char in escape(text))

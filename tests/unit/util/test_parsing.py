@@ -118,6 +118,7 @@ def test_other_text_is_not_a_boolean(text):
         Scheduler("memory://", handle_sigterm=text)
 
 
+@pytest.mark.slow
 @seed(1)
 @given(st.text() | st.text("0123456789.,_eE+-: PTMhms", max_size=12))
 @pytest.mark.parametrize(

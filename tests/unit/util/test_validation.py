@@ -60,6 +60,7 @@ def test_clean_text_returns_a_stripped_substring(text: str):
     assert clean_text(text) == clean_text(text).strip()
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1, max_size=9), st.data())
 def test_closest_name_allows_one_typo_but_not_two(name: str, data: st.DataObject):
     n = data.draw(st.integers(0, len(name) - 1))

@@ -85,6 +85,7 @@ def url(tmp_path):
     return f"sqlite:///{tmp_path}/jobs.db"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command_line", SNAPSHOTS)
 def test_json_keys_match_snapshot(command_line, url, capsys):
     command, *arguments = command_line.split()

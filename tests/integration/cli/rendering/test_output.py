@@ -40,6 +40,7 @@ def test_tokens_are_hidden_by_default(cli, db, output_format):
     assert "secret-token" not in cli("watch", db.url, "--count", "1", *output_format).out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [20, 40, 80, 200])
 def test_names_are_complete_in_pipes_and_aligned_on_terminals(cli, db, width, set_terminal_width):
     for name in AWKWARD_NAMES:
@@ -62,6 +63,7 @@ def test_narrow_terminal_keeps_job_name_and_state(cli, db, width, set_terminal_w
     assert "success" in cli("status", db.url).row("import-orders-europe")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("width", [20, 80])
 def test_conditions_and_audit_log_fit_terminal(cli, db, width, set_terminal_width):
     db.add_instance(AWKWARD_NAMES[0], dict.fromkeys(AWKWARD_NAMES, "every 5 min"))
@@ -108,6 +110,7 @@ def test_table_never_exceeds_terminal_width(values, width):
     assert max(map(display_width, lines)) <= width
 
 
+@pytest.mark.slow
 @given(st.text(), st.integers(1, 30), st.integers(0, 8))
 def test_wrap_fits_and_drops_only_spaces(text, width, indent):
     with mock.patch.object(_output, "terminal_width", return_value=width):

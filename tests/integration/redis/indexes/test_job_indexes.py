@@ -12,7 +12,7 @@ from tests.support.redis_data import assert_permanent, count, create_user, find,
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 JOB = "nightly: 100% {a}"
 REGISTERED = {"since": 1, "due": 1, "overdue_after": 5}
@@ -95,7 +95,6 @@ def test_ordinary_run_does_not_read_its_entries(primary, connect):
     assert "hget" not in commands
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "metadata",
     [

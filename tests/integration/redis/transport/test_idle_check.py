@@ -51,6 +51,7 @@ def test_idle_connection_is_usable_until_the_server_closes_it(wrap):
         assert not connection.is_usable(Deadline(30))
 
 
+@pytest.mark.slow
 def test_forgotten_connection_closes_its_socket_without_the_driver():
     with socket.socket() as sock:
         cycle = [NodeConnection(Address("localhost", 0), SimpleNamespace(_sock=sock), {})]

@@ -39,6 +39,7 @@ def fail_over(primary, monitor, cause):
     assert primary.client().info("replication")["role"] == "master"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cause",
     ["planned", pytest.param("frozen", marks=pytest.mark.release), pytest.param("killed", marks=pytest.mark.release)],

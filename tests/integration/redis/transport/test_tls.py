@@ -16,7 +16,7 @@ from tests.support.redis_servers import RedisCluster, program, sentinel
 from tests.support.redis_tls import Certificates, TlsProxy, tls_server
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
@@ -98,7 +98,6 @@ def test_lost_connection_is_not_blamed_on_tls(server, store):
     assert "TLS" not in str(caught.value)
 
 
-@pytest.mark.slow
 def test_tls_options_apply_to_sentinels_and_the_primary(primary, certificates, connect):
     """Both endpoints need every option: a private authority, a client certificate and no host name check."""
     context = server_context(certificates, "DNS:elsewhere.example")
@@ -118,7 +117,6 @@ def test_tls_options_apply_to_sentinels_and_the_primary(primary, certificates, c
         assert_permanent(connect(trusted).ping, f"certificate verification.*:{tls_sentinel.port}")
 
 
-@pytest.mark.slow
 def test_cluster_node_must_announce_the_name_in_its_certificate(certificates, connect):
     context = server_context(certificates, "DNS:localhost")
     with RedisCluster.node(program("redis-newest")) as node, TlsProxy(node.port, context) as proxy:

@@ -123,6 +123,7 @@ def test_deploy_is_reported_only_if_work_is_missing(scheduler, inbox, covers_mis
     assert inbox.subjects == subjects
 
 
+@pytest.mark.slow
 def test_many_failures_cause_few_alerts(scheduler, inbox):
     scheduler.handler("remind")(fail)
     for number in range(30):
@@ -359,6 +360,7 @@ def test_late_return_advises_deleting_a_one_off_whose_takeover_has_asked_for_a_l
     assert attempts == [1, 2]
 
 
+@pytest.mark.slow
 def test_twelve_reminders_that_give_up_need_one_alert_and_one_command(scheduler, inbox):
     sent = []
 
@@ -408,6 +410,7 @@ def test_hang_shows_its_stack_without_variables_and_its_late_return_is_reported(
     assert inbox.subjects[-1] == "pay has returned late"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", [None, "sync"])
 @pytest.mark.parametrize(("seconds", "count"), [(59, 0), (60, 1), (3659, 1), (3660, 2)])
 def test_outage_is_reported_after_a_minute_and_then_hourly(inbox, job, seconds, count):

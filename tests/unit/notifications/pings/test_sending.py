@@ -184,6 +184,7 @@ def test_simulation_sends_no_pings(monitor):
     assert monitor.received == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("response", [500, 503, 429, 408, "close", b"OK (rate limited)"])
 def test_ping_is_retried_before_the_next_is_sent(response, monitor, scheduler):
     monitor.responses["/1/start"] = [response, response]
@@ -388,6 +389,7 @@ def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, mon
     monitor.expect("/1/start", "/1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "recurs", "sources"),
     [
@@ -452,12 +454,14 @@ def run_program(program, monitor, log=""):
     assert re.fullmatch(log, ended.stderr)
 
 
+@pytest.mark.slow
 @pytest.mark.system
 def test_final_ping_is_sent_at_interpreter_exit(monitor):
     run_program(EXITING_PROGRAM, monitor)
     assert monitor.received == ["/last"]
 
 
+@pytest.mark.slow
 @pytest.mark.system
 def test_sending_imports_nothing_and_creates_no_ssl_context(monitor):
     """Both take locks that a child forked at that moment could never acquire."""

@@ -126,6 +126,7 @@ def test_stored_job_without_its_handler_is_refused():
         store.run_now("job")
 
 
+@pytest.mark.slow
 def test_pending_requests_are_limited_and_withdrawn_after_the_wait():
     store, release = MemoryStore(), threading.Event()
 

@@ -121,6 +121,7 @@ def test_any_changed_value_is_refused_or_can_be_written_again(job, value, data):
     assert decode_line(encode_line(item)) == item
 
 
+@pytest.mark.slow
 @seed(3)
 @given(st.integers(0, len(FILE)), st.integers(0, 5), st.binary(max_size=5), st.sampled_from(["utf-8", "utf-16"]))
 def test_damaged_file_is_refused_or_has_its_job(position, removed, inserted, encoding):
@@ -218,6 +219,7 @@ def test_long_texts_are_cut_as_usual():
     assert len(job.runs[0].error) <= 4096
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_file():
     line = json.dumps(JOB | {"kwargs": {"text": "x" * 10_000}}).encode() + b"\n"
     source = io.BufferedReader(io.BytesIO(line * 200))

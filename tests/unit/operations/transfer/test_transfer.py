@@ -134,6 +134,7 @@ def take_over(store, job, max_attempts):
     return response.outcome, response.run.reason if response.outcome == "won" else None, response.run.checkpoint
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", targets(others=pytest.mark.slow), indirect=True)
 def test_max_attempts_applies_as_in_the_old_store(target):
     old = MemoryStore()
@@ -219,6 +220,7 @@ def test_cancelled_run_does_not_continue_in_the_other_store(old, new, clock, end
     assert claim(new, "job", slot_ms).outcome == "finished"
 
 
+@pytest.mark.slow
 def test_last_success_moves_with_its_result(target):
     old = MemoryStore()
     first_ms = to_ms(old.now()) - HOUR_MS
@@ -257,6 +259,7 @@ def test_slots_during_the_switch_are_recorded_as_lost(target):
     assert (lost.first_ms, lost.reason) == (due_ms, "missed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["none", "deploy", "reschedule", "pause"])
 def test_switch_changes_neither_the_lost_slots_nor_the_runs(change):
     def day(*, switches):
@@ -313,6 +316,7 @@ def new(clock):
     return MemoryStore(clock=clock)
 
 
+@pytest.mark.slow
 def test_lost_slots_move_although_their_range_has_been_split_many_times(old, new, clock):
     old.put_job("sync", "sync", Every(hours=1))
     clock.advance((2 * MAX_LOST_ENTRIES + 10) * 3600)
@@ -335,6 +339,7 @@ def test_second_import_does_not_bring_back_jobs_that_ran_and_expired(old, new):
     assert (result.imported, result.earlier, new.jobs(), len(new.audit_log())) == (0, 1, [], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [0, JOBS_PER_QUERY + 4])
 def test_second_import_tries_only_the_jobs_that_were_left_out(old, new, number):
     old.put_jobs((f"remind:{number:03}", "remind", FUTURE) for number in range(JOBS_PER_QUERY + 5))
@@ -377,6 +382,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", ["old", "new"])
 @pytest.mark.parametrize("item", CHANGES)
 def test_later_export_adds_new_jobs_and_names_those_with_other_state(old, new, clock, item, changed):
