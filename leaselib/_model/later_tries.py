@@ -2,7 +2,7 @@
 
 A *try* is one run of a stored one-off. A failed run is never started again. Instead, its instance gives the job a new
 due time just before it reports the failure. The definition keeps its time, so that repeating the application's own
-`put_job` still changes nothing.
+`put_job` still changes nothing. Each run has a copy of that definition, which shows whose work it does.
 
 That update and the end of the run are two requests, and the store does not check a token in the first. So:
 
@@ -21,7 +21,7 @@ from typing import NamedTuple
 from leaselib._model import rules, run_requests
 from leaselib._model.metadata import LAST_REQUEST_KEY, LaterTry
 from leaselib._model.records import JobState, RunRecord
-from leaselib._model.slots import schedule_of
+from leaselib._model.slots import schedule_of, schedule_of_run
 from leaselib.schedules import At, Schedule
 
 MAX_DOUBLED_DELAY_MS = 86_400_000
@@ -72,6 +72,19 @@ def has_next_try(state: JobState, slot_ms: int) -> bool:
     return later is not None and later.failed_ms == slot_ms
 
 
+def one_off_time_ms(run: RunRecord) -> int | None:
+    """Return the time of the stored one-off whose work a run does. Only its first try has that time as its slot."""
+    schedule = schedule_of_run(run)
+    if isinstance(schedule, At) and schedule.slot_ms <= run.slot_ms:  # An earlier extra run does not replace it.
+        return schedule.slot_ms
+    return None
+
+
+def is_named_by(run: RunRecord, time_ms: int) -> bool:
+    """Return whether a time is the slot of a run, or the time of the one-off of which the run is a later try."""
+    return time_ms == run.slot_ms or (not run.was_requested and time_ms == one_off_time_ms(run))
+
+
 def number_of(state: JobState, slot_ms: int) -> int:
     """Return which try the run of a slot is, starting at 1."""
     later = last_stored_try(state)
@@ -97,7 +110,7 @@ def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
         return False
     schedule = schedule_of(state)
     has_same_time = state.facts.is_stored and isinstance(schedule, At) and schedule.slot_ms == defined.slot_ms
-    # The running slot is due if the job was deleted and put again. No new run can start for it.
+    # The running slot is due if release 1.0 has put the job again. No new run can start for it.
     return has_same_time and state.facts.due_ms in (None, run.slot_ms)
 
 

@@ -71,7 +71,10 @@ def plan_put(
 
     old_schedule = None if old is None else old.schedule
     has_new_schedule = old_schedule != definition.schedule
-    if has_new_schedule:
+    if has_new_schedule and isinstance(schedule, At) and _has_run_for(state, schedule.slot_ms):
+        # It stays finished. If it were due, `max_late` could list it as lost, and a repair would repeat its work.
+        changes.update(since=now_ms, due=None, expires=now_ms + retention_ms, schedule=None)
+    elif has_new_schedule:
         due_ms = shared_due_ms(old_schedule, facts.due_ms, schedule, now_ms)
         if due_ms is None:
             due_ms = _first_slot_ms(schedule, state, now_ms)
@@ -155,8 +158,7 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
         messages.append(warning)
     if old is not None and (warning := describe_separated_tries(state, schedule)):
         messages.append(warning)
-    newest_ms = None if state.newest is None else state.newest.slot_ms
-    if isinstance(schedule, At) and schedule.slot_ms == newest_ms and not _is_failed_try(state, schedule.slot_ms):
+    if isinstance(schedule, At) and _has_run_for(state, schedule.slot_ms):
         messages.append(
             f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "
             "it the current time, or use another name."
@@ -197,10 +199,18 @@ def keep_exact_time(state: JobState, definition: StoredDefinition) -> StoredDefi
     return definition
 
 
-def _is_failed_try(state: JobState, slot_ms: int) -> bool:
-    """Return whether the run of a slot has left its work to a later try, which an edit may have replaced since."""
-    later = state.facts.later_try
-    return later is not None and later.failed_ms == slot_ms
+def _has_run_for(state: JobState, time_ms: int) -> bool:
+    """Return whether the newest run rules out another one for a one-off with this time."""
+    newest, later = state.newest, state.facts.later_try
+    if newest is None:
+        return False
+    if later is not None and later.failed_ms == newest.slot_ms:
+        return False  # It has left its work to a later try, which an edit may have replaced since.
+    if newest.slot_ms == time_ms:
+        return True
+    # If an unfinished extra run fails, nothing is listed as missing. So the one-off cannot rely on it.
+    does_the_work = newest.status == "success" or (newest.status == "running" and not newest.is_extra)
+    return does_the_work and later_tries.one_off_time_ms(newest) == time_ms
 
 
 def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
@@ -209,11 +219,9 @@ def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
     It is in the past only for a one-off, and for a schedule that has just begun, as with `Every(start=now)`.
     """
     if isinstance(schedule, At):
-        if state.newest is not None and schedule.slot_ms < state.newest.slot_ms:
-            return state.newest.slot_ms + 1  # The lease rules refuse a slot that a newer run has overtaken.
-        if state.newest is not None and _is_failed_try(state, schedule.slot_ms):
-            return schedule.slot_ms + 1  # That slot cannot run again, but its work is neither done nor listed.
-        return schedule.slot_ms
+        if state.newest is None or state.newest.slot_ms < schedule.slot_ms:
+            return schedule.slot_ms
+        return state.newest.slot_ms + 1  # The lease rules refuse a slot that has started, or that a run has overtaken.
     recent_ms = now_ms - JUST_BEGUN_MS
     has_just_begun = schedule.latest_ms(recent_ms) is None
     slot_ms = schedule.next_ms(recent_ms if has_just_begun else now_ms)
