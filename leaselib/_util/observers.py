@@ -1,7 +1,8 @@
 """Context managers that surround a handler without touching its exception.
 
 `contextlib.contextmanager` assigns to the exception's `__traceback__`. If its class is a frozen dataclass, that
-assignment fails, and the resulting error replaces the handler's own.
+assignment fails, and the resulting error replaces the handler's own. So does an error in the clean-up. Either would
+hide the cause of the failure, and end the tries of `ctx.retry_later()`.
 """
 
 from __future__ import annotations
@@ -11,8 +12,12 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress
 from typing import ParamSpec
 
+from leaselib._util.logs import get_logger
+
 P = ParamSpec("P")
 Observation = Generator[None, BaseException | None, None]
+
+_log = get_logger("leaselib.engine")
 
 
 def observer(function: Callable[P, Observation]) -> Callable[P, AbstractContextManager[None]]:
@@ -33,5 +38,10 @@ class _Observer:
         next(self._observation)
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        with suppress(StopIteration):
-            self._observation.send(error)
+        try:
+            with suppress(StopIteration):
+                self._observation.send(error)
+        except Exception:
+            if error is None:
+                raise
+            _log.exception("The clean-up after a failed call has failed too. The call's own error is reported.")

@@ -1,83 +1,23 @@
 """`ctx.retry_later()`, as a user sees it. The reminder has no "sent" flag, which would hide a repetition."""
 
+import asyncio
 import contextlib
 from dataclasses import dataclass
 from datetime import timedelta
+from unittest import mock
 
+import flask
 import pytest
+from opentelemetry.sdk.trace import TracerProvider
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, overview
 from leaselib._model.later_tries import RetryPolicy, waiting_try
 from leaselib._model.requests import Finish, UpdateJobMetadata
-from leaselib.cli import run_command
+from leaselib.integrations.flask import Jobs
+from leaselib.integrations.opentelemetry import span
 from leaselib.testing import FakeContext, Simulation
+from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail
 from tests.support.stored_runs import state_of
-
-JOB = "remind:1"
-MINUTE = timedelta(minutes=1)
-
-
-def fail(ctx):
-    raise OSError("no mail today")
-
-
-class Site:
-    """Each call takes the next of `steps`, and sends the reminder once none is left. Times are in minutes."""
-
-    def __init__(self):
-        self.scheduler = Scheduler("memory://")
-        self.scheduler.handler("remind")(self.remind)
-        self.scheduler.on_problem(lambda subject, text: self.alerts.append(self.minute))
-        self.simulation = Simulation(self.scheduler, raise_errors=False)
-        self.store = self.simulation.store
-        self.start = self.simulation.now
-        self.on = OSError
-        self.steps, self.calls, self.sent, self.alerts = [], [], [], []
-
-    @property
-    def minute(self):
-        return (self.simulation.now - self.start) // MINUTE
-
-    def remind(self, ctx, text):
-        with ctx.retry_later(on=self.on, tries=3, delay="10min"):
-            self.calls.append(self.minute)
-            if self.steps:
-                self.steps.pop(0)(ctx)
-            self.sent.append(text)
-
-    def put(self, minute=1, text="tea", handler="remind", **options):
-        return self.store.put_job(JOB, handler, At(self.start + minute * MINUTE), kwargs={"text": text}, **options)
-
-    def play(self, *steps, minutes=100, **options):
-        self.steps += steps
-        self.put(**options)
-        self.simulation.advance(minutes=minutes)
-
-    def intercept(self, matches, respond):
-        """Let `respond(execute)` answer the first matching request."""
-        execute = self.store.execute
-
-        def execute_one(request, timeout):
-            if self.store.execute == execute or not matches(request):
-                return execute([request], timeout)[0]
-            self.store.execute = execute
-            return respond(lambda: execute([request], timeout)[0])
-
-        self.store.execute = lambda requests, timeout: [execute_one(request, timeout) for request in requests]
-
-    def command(self, *words):
-        return run_command(words, "sqlite:///unused.db", self.store)
-
-    def repair(self):
-        self.command("rerun", "--missing", "--yes", "--detach")
-        self.simulation.advance(minutes=100)
-
-    def runs(self):
-        return [(run.status, run.attempt) for run in reversed(self.store.runs(JOB))]
-
-    def needs_attention(self):
-        (job,) = overview(self.store)
-        return bool(job.failed or job.failed_slots or job.lost)
 
 
 @pytest.fixture
@@ -361,6 +301,64 @@ def test_try_follows_only_if_the_exception_of_a_block_ends_the_handler(site, bod
     site.scheduler.handler("other")(lambda ctx, text: body(ctx))
     site.play(handler="other")
     assert [status for status, _ in site.runs()] == statuses
+
+
+@pytest.mark.parametrize("setup", ["extension", "around"])
+def test_failing_flask_teardown_costs_no_try(setup, caplog):
+    app = flask.Flask(__name__)
+    app.config["LEASELIB_URL"] = "memory://"
+    Jobs(app)
+    scheduler = app.extensions["leaselib"] if setup == "extension" else Scheduler("memory://", around=app.app_context)
+    app.teardown_appcontext(lambda error: error and 1 / 0)
+    scheduler.handler("remind")(lambda ctx: raise_in_block(ctx, OSError("no mail today")))
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        scheduler.put_job(JOB, "remind", At(simulation.now))
+        simulation.advance(minutes=2)
+        assert [run.error for run in simulation.store.runs(JOB)] == [
+            "OSError: no mail today (gave up after try 2)",
+            "OSError: no mail today (another try follows)",
+        ]
+    assert caplog.text.count("ZeroDivisionError") == 2
+
+
+def test_failing_flask_teardown_still_fails_a_handler_that_has_returned(site):
+    app = flask.Flask(__name__)
+    app.teardown_appcontext(lambda error: 1 / 0)  # It may be the commit that fails.
+    site.scheduler.handler("other", around=app.app_context)(site.remind)
+    site.play(handler="other", minutes=15)
+    assert [run.error for run in site.store.runs(JOB)] == ["ZeroDivisionError: division by zero"]
+
+
+def test_failing_span_processor_costs_no_try(site, monkeypatch):
+    provider = TracerProvider(shutdown_on_exit=False)
+    provider.add_span_processor(mock.Mock(**{"on_end.side_effect": [ConnectionError, None]}))
+    monkeypatch.setattr("opentelemetry.trace.get_tracer", provider.get_tracer)
+    site.scheduler.handler("other", around=span)(site.remind)
+    site.play(fail, handler="other", minutes=15)
+    assert site.runs() == [("failed", 1), ("success", 1)]
+
+
+def test_around_of_the_application_can_make_an_error_final(site):
+    @contextlib.contextmanager
+    def no_second_login():
+        try:
+            yield
+        except OSError:
+            raise RuntimeError("More tries would lock the account.") from None
+
+    site.scheduler.handler("other", around=no_second_login)(site.remind)
+    site.play(fail, handler="other", minutes=15)
+    assert site.runs() == [("failed", 1)]
+
+
+def test_timeout_of_a_coroutine_is_tried_again_if_the_block_is_around_its_runner(site):
+    @site.scheduler.handler("other")
+    def remind(ctx, text):
+        with ctx.retry_later(on=asyncio.TimeoutError, tries=2):
+            asyncio.run(asyncio.wait_for(asyncio.Event().wait(), timeout=0))
+
+    site.play(handler="other", minutes=3)
+    assert site.runs() == [("failed", 1)] * 2
 
 
 def test_handler_that_puts_itself_again_still_works(site):
