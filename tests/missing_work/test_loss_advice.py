@@ -3,10 +3,11 @@
 import logging
 import re
 import shlex
+from datetime import timedelta
 
 import pytest
 
-from leaselib import Every, Scheduler, overview
+from leaselib import At, Every, Scheduler, overview
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
@@ -51,6 +52,29 @@ def test_job_that_covers_missed_slots_gets_no_command(caplog):
         simulation.advance(minutes=1)
     assert "needs no rerun" in caplog.text
     assert "`leaselib" not in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["code", "stored"])
+@pytest.mark.parametrize("schedule", ["one-off", "ending"])
+@pytest.mark.parametrize("fate", ["lost", "failed"])
+def test_last_slot_alerts_with_a_remedy_despite_covers_missed(caplog, capsys, kind, schedule, fate):
+    scheduler, alerts = Scheduler("memory://", covers_missed=True, catch_up=0, max_late=60), []
+    scheduler.on_problem(lambda subject, text: alerts.append(text))
+    scheduler.handler("work")(lambda ctx: 1 / 0)
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        when = simulation.now + timedelta(minutes=5)
+        last_slot = At(when) if schedule == "one-off" else Every(hours=1, start=when, end=when + timedelta(minutes=1))
+        if kind == "code":
+            scheduler.add(lambda ctx: 1 / 0, last_slot, name="sync")
+        else:
+            scheduler.put_job("sync", "work", last_slot)
+        simulation.advance(minutes=1)
+        if fate == "lost":
+            simulation.freeze(600)
+        simulation.advance(minutes=15)
+        run_command(["status"], "sqlite:///jobs.db", simulation.store)
+    assert "rerun" in alerts[0]
+    assert not re.search("next success|needs no rerun", alerts[0] + caplog.text + capsys.readouterr().out)
 
 
 def test_refused_manual_run_is_not_called_a_lost_slot(caplog):

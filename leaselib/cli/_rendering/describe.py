@@ -8,6 +8,7 @@ from datetime import datetime
 from enum import Enum, auto
 
 from leaselib._model.fleet import WorkerCount
+from leaselib._model.slots import has_slot_after, read_schedule
 from leaselib._model.views import Instance, Override, Run
 from leaselib._monitoring.display import (
     age_s,
@@ -112,7 +113,8 @@ def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
         earlier = sum(lost.count for lost in job.lost[1:])
         more = f"; and {format_slot_count(earlier, 'earlier slot')}" if earlier else ""
         lines[Condition.LOST] = format_lost(job.lost[0], now) + more
-        if job.covers_missed:
+        schedule = read_schedule(job.schedule)
+        if job.covers_missed and (schedule is None or has_slot_after(schedule, now)):
             lines[Condition.LOST] += "; the next success does this work"
     if skip := last_harmless_skip(job):
         lines[Condition.SKIPPED] = format_skip(skip, now)
