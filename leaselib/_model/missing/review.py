@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import NamedTuple
 
-from leaselib._model import rules, run_requests
+from leaselib._model import later_tries, rules, run_requests
 from leaselib._model.metadata import (
     CANCELLED,
     MAX_SKIP_COUNT,
@@ -18,7 +18,8 @@ from leaselib._model.missing.failed_runs import (
 from leaselib._model.missing.kinds import is_one_off, is_repaired_by_one_run
 from leaselib._model.records import JobState, RunRecord
 from leaselib._model.rules.jobs import with_changes
-from leaselib._model.slots import is_waiting_one_off
+from leaselib._model.slots import is_waiting_one_off, schedule_of
+from leaselib.schedules import At
 
 
 class Review(NamedTuple):
@@ -50,10 +51,10 @@ class Review(NamedTuple):
     def open_slots(self, now_ms: int) -> list[int]:
         """Return the slots of the open failures, once each. The one that failed last comes last.
 
-        The missed last slot of a schedule, such as a one-off, counts as a failure although it has no run.
+        A lost later try, and the missed last slot of a schedule, count as failures although they have no run.
         """
         tries = [run.original_ms for run in self.open_failures]
-        missed_ms = missed_last_slot_ms(self.state, now_ms)
+        missed_ms = _lost_try_ms(self.state) or missed_last_slot_ms(self.state, now_ms)
         if missed_ms is not None:
             tries.append(missed_ms)
         slots = list(dict.fromkeys(reversed(tries)))  # A slot takes the place of its last try.
@@ -61,6 +62,21 @@ class Review(NamedTuple):
         if is_repaired_by_one_run(self.state):
             return slots[-1:]
         return slots
+
+    def is_try(self, slot_ms: int) -> bool:
+        """Return whether a slot is a one-off's own time, or that of a later try which has failed or was lost."""
+        schedule = schedule_of(self.state)
+        if not isinstance(schedule, At) or slot_ms < schedule.slot_ms:
+            return False  # Earlier slots are from a time when the job recurred, or had another time.
+        failed_tries = [run.slot_ms for run in self.failures if not run.was_requested]
+        return slot_ms in (schedule.slot_ms, _lost_try_ms(self.state), *failed_tries)
+
+    def last_try_ms(self, named_ms: int, now_ms: int) -> int:
+        """Return the slot that a caller means. All tries are the same work, for which the last one stands."""
+        if not self.is_try(named_ms):
+            return named_ms
+        unfinished = [run.original_ms for run in self.state.unfinished if not run.is_extra]
+        return max([named_ms, *unfinished, *self.open_slots(now_ms)])
 
     def failed_slots_to_show(self, now_ms: int) -> list[int]:
         """Return the failed slots that are neither being rerun nor lost, oldest first, up to `MAX_SKIP_COUNT`."""
@@ -126,3 +142,9 @@ class Review(NamedTuple):
             if run in self.open_failures or run.was_cancelled:  # A cancelled rerun keeps its slot out of repairs.
                 kept_runs.append(run.slot_ms)
         return with_changes(self.state, {"failures": kept_runs or None})
+
+
+def _lost_try_ms(state: JobState) -> int | None:
+    """Return the slot of a one-off's later try if it is listed as lost."""
+    later = later_tries.last_stored_try(state)
+    return later.slot_ms if later is not None and ranges.contains(state, later.slot_ms) else None

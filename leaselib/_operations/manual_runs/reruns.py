@@ -83,6 +83,8 @@ class Reruns(StartingAction):
     def _check_is_missing(self, state: JobState, slot_ms: int) -> None:
         """Raise if a rerun of a named slot could do its work twice."""
         job = state.job
+        if not ranges.contains(state, slot_ms):
+            check_no_waiting_try(state)
         self._check_no_hung_call(job, slot_ms, advice="Restart its instance, and try again.")
         is_unfinished = any(run.original_ms == slot_ms for run in state.unfinished)  # It is listed only afterwards.
         if not is_unfinished and not self._is_missing(state, slot_ms):
@@ -116,10 +118,12 @@ class Reruns(StartingAction):
         return slot_ms
 
     def _named_slot_ms(self, state: JobState, slot: datetime | str) -> int:
-        """Return the scheduled time to run again. If the caller names a rerun, that is its original."""
+        """Return the scheduled time to run again. A rerun stands for its original, and a try for the last one."""
         job = state.job
         now_ms = self._now_ms()
         slot_ms = to_ms(to_datetime("slot", slot, from_ms(now_ms), upcoming=False))
+        if kinds.is_one_off(state):
+            slot_ms = read_review(self._store, state, self._timeout).last_try_ms(slot_ms, now_ms)
         run = self._store.get(job, from_ms(slot_ms), timeout=self._timeout)
         handler_pause = handler_pause_reader(self._store, self._timeout, None)
         if run is None and is_past_slot(state, slot_ms, now_ms, handler_pause):

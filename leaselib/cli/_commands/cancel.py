@@ -1,7 +1,8 @@
 """Cancel a running job.
 
 The handler is signalled to stop at its next heartbeat. The run fails, unless the handler returns without having
-seen that signal. No other instance takes it over.
+seen that signal. No other instance takes it over. A one-off that is waiting for its time or for a later try still runs,
+so use `leaselib delete` to withdraw it.
 
 Exit codes: 0 on success, even if the job was not running; 1 if SLOT has no unfinished run, the store is unavailable or
 read-only, or the job is unknown.
@@ -20,6 +21,7 @@ from leaselib._util.timeparse import parse_time
 from leaselib.cli import _arguments
 from leaselib.cli._output import ExitCode, print_json, print_text, print_warnings
 from leaselib.cli._rendering import json_objects
+from leaselib.cli._rendering.advice import warn_if_one_off_waits
 from leaselib.cli._store import open_existing_store, require_job, store_warnings
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.stores import Store
@@ -59,17 +61,13 @@ def run(args: argparse.Namespace) -> ExitCode:
 def _cancel(store: Store, args: argparse.Namespace, now: datetime) -> list[Run]:
     if args.all:
         return store.cancel_all(reason=args.reason, actor=args.actor, timeout=args.timeout)
-    unfinished = store.unfinished([args.job], timeout=args.timeout)
-    if not unfinished:  # A removed job can still have a run to cancel.
+    if not store.unfinished([args.job], timeout=args.timeout):  # A removed job can still have a run to cancel.
         require_job(store, args.job, args.timeout)
-    slot = None if args.slot is None else _match_slot(args.slot, unfinished, now)
-    return store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
-
-
-def _match_slot(text: str, unfinished: list[Run], now: datetime) -> datetime:
-    """Find the slot that was copied from a table, from JSON output or from Python."""
-    slot = parse_time(text, now, upcoming=False)
-    if any(run.slot == slot for run in unfinished):
-        return slot
-    choices = ", ".join(format_time(run.slot, now) for run in unfinished) or "none"
-    raise StoreError(f"Slot {text!r:.100} has no unfinished run. Unfinished slots: {choices:.500}")
+    slot = None if args.slot is None else parse_time(args.slot, now, upcoming=False)
+    cancelled = store.cancel(args.job, slot, reason=args.reason, actor=args.actor, timeout=args.timeout)
+    warn_if_one_off_waits(store, args.job, args.timeout)
+    if slot is not None and not cancelled:
+        unfinished = store.unfinished([args.job], timeout=args.timeout)
+        choices = ", ".join(format_time(run.slot, now) for run in unfinished) or "none"
+        raise StoreError(f"Slot {args.slot!r:.100} has no unfinished run. Unfinished slots: {choices:.500}")
+    return cancelled

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from leaselib._model.run_requests import slots_being_rerun
+from leaselib._model.slots import is_waiting_one_off
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import MissingWork
 from leaselib._monitoring.views import JobView
@@ -50,6 +51,20 @@ def print_failed_slots(
         print_text(
             advise_on_failed_slots(min(to_rerun), is_only_job=is_only_job, handler=None if is_only_job else handler)
         )
+
+
+def warn_if_one_off_waits(store: Store, job: str, timeout: float) -> bool:
+    """Warn the user of `cancel` or `dismiss` if the job is a one-off that will run anyway, and return whether it is."""
+    state = read_state(store, job, 0, timeout)
+    if not is_waiting_one_off(state):
+        return False
+    due = format_iso(from_ms(state.metadata["due"]))
+    warning = (
+        f"Job {job!r} is a one-off that is due at {due}, and will still run. To withdraw it, "
+        f"use {suggest_command('delete', job)}."
+    )
+    print_warnings([warning])
+    return True
 
 
 def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
