@@ -31,6 +31,24 @@ def alert(event: Event) -> bool:
 jobs.cron("0 6 * * *", tz="Europe/Paris", max_attempts=2)(sync)
 jobs.add(sync, Every(60), overlap="allow")
 
+@jobs.handler
+@jobs.handler(max_runtime=60)
+@django_scheduler.handler
+@scheduler.handler("export", max_workers=2)
+def export(user: int) -> str:
+    return str(user)
+
+name: str = django_scheduler.enqueue(export, kwargs={"user": 42}, delay="10min", using="default", max_late=60)
+if job := jobs.scheduler.view(name):
+    print(job.state == "success", job.result, job.current_progress and job.current_progress.fraction)
+    print(job.state == "done")  # mistake
+    print(job.current_progress.fraction)  # mistake
+
+export("42")  # mistake
+jobs.handler(max_runtim=60)  # mistake
+scheduler.enqueue(export, user=42)  # mistake
+scheduler.enqueue(export, covers_missed=True)  # mistake
+scheduler.view(name).state  # mistake
 sync("not a context")  # mistake
 scheduler.on("faild")  # mistake
 scheduler.on("faild", alert)  # mistake

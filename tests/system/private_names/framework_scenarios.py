@@ -271,6 +271,39 @@ TEST_SUITE = Scenario(
     ),
 )
 
+ENQUEUING_TESTS = Scenario(
+    "django tests that enqueue",
+    run_tests_then_server,
+    "{python} manage.py test shop",
+    "django",
+    (
+        (
+            "shop/tests.py",
+            """
+import probe
+from django.db import transaction
+from django.test import TestCase, TransactionTestCase
+from leaselib.integrations.django import scheduler
+
+found = []
+
+class First(TestCase):
+    def test(self):
+        found.append(scheduler.view(scheduler.enqueue("digest")))
+
+class Second(TransactionTestCase):
+    def test(self):
+        with transaction.atomic():
+            name = scheduler.enqueue("digest")
+            is_early = scheduler.view(name) is not None
+        self.assertIsNotNone(scheduler.view(name))
+        if found[0] and not is_early:
+            probe.record("held")
+""",
+        ),
+    ),
+)
+
 # Flask
 
 LEFT_CONTEXTS = feature(

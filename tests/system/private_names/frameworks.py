@@ -30,7 +30,7 @@ DJANGO = [
     Entry("Django", "settings_dict", word("django", "settings_dict"), uses.TENANTS, warning="cursor wrappers"),
     Entry("Django", "close_all", word("django", "close_all"), uses.ASYNC_QUERY),
     Entry("Django", "ensure_connection", word("django", "ensure_connection"), uses.FIRST_USE_OF_CONNECTION),
-    Entry("Django", "in_atomic_block", word("django", "in_atomic_block"), uses.TEST_SUITE, warning="roll back"),
+    Entry("Django", "in_atomic_block", word("django", "in_atomic_block"), uses.TEST_SUITE, retired=True),
     Entry("Django", "apps.ready_event", word("django", "ready_event"), uses.DJANGO_SITE, retired=True),
     Entry(
         "Django",
@@ -119,6 +119,14 @@ DJANGO = [
     Entry("Django", "_TestState", word("django", "_TestState"), uses.TEST_SUITE),
     Entry("Django", "saved_data", word("django", "saved_data"), uses.TEST_SUITE),
     Entry("Django", "run_on_commit", word("django", "run_on_commit"), uses.TEST_SUITE, warning="roll back"),
+    *(
+        Entry("Django", name, word("django", name), uses.ENQUEUING_TESTS, warning=warning)
+        for name, warning in [
+            ("atomic_blocks", "let a TestCase find"),
+            ("_from_testcase", "let a TestCase find"),
+            ("commit_on_exit", "wait for the commit"),
+        ]
+    ),
 ]
 
 FLASK = [

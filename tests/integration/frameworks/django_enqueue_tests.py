@@ -1,0 +1,97 @@
+"""The tests of a Django project that enqueues jobs. `test_django_enqueue.py` copies and runs this file."""
+
+from contextlib import suppress
+
+from django.db import connection, transaction
+from django.test import TestCase, TransactionTestCase
+
+from leaselib import At, Scheduler
+from leaselib.integrations.django import scheduler
+from leaselib.testing import Simulation
+
+mailed = []
+plain_scheduler = Scheduler("memory://")
+
+
+@scheduler.handler
+def welcome(user):
+    mailed.append(user)
+
+
+def sign_up(user, *, fails=False):
+    with suppress(KeyError), transaction.atomic():
+        scheduler.enqueue(welcome, kwargs={"user": user})
+        if fails:
+            raise KeyError(user)
+
+
+def waiting_users():
+    return sorted(job.kwargs["user"] for job in scheduler.find_jobs(handler="welcome"))
+
+
+class SimulationChecks:
+    def test_simulation_runs_only_the_committed_job(self):
+        mailed.clear()
+        with Simulation(scheduler) as simulation:
+            sign_up("kept")
+            sign_up("discarded", fails=True)
+            simulation.advance(seconds=5)
+        assert mailed == ["kept"]
+
+
+class EachTestFindsOnlyItsOwnJobs(SimulationChecks, TestCase):
+    @classmethod
+    def setUpTestData(cls):
+        sign_up("class")
+
+    def test_view(self):
+        assert waiting_users() == ["class"]
+        name = scheduler.enqueue(welcome, kwargs={"user": "test"})
+        assert scheduler.view(name).state == "waiting"
+        sign_up("discarded", fails=True)
+        assert waiting_users() == ["class", "test"]
+
+    def test_captured_callbacks(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            sign_up("captured")
+        assert waiting_users() == ["captured", "class"]
+
+    def test_plain_scheduler(self):
+        plain_scheduler.enqueue("welcome")
+        assert len(list(plain_scheduler.find_jobs())) == 1
+
+    def test_put_job_is_not_reported(self):
+        with self.assertNoLogs("leaselib"), transaction.atomic():
+            plain_scheduler.put_job("now", "other", At("2020-01-01T00:00Z"))
+        plain_scheduler.delete_job("now")
+
+    test_view_again = test_view
+    test_captured_callbacks_again = test_captured_callbacks
+    test_plain_scheduler_again = test_plain_scheduler
+
+
+class BesideUncommittedPuts(TestCase):
+    """The default test store lets other requests join the transaction of such a put."""
+
+    @classmethod
+    def setUpTestData(cls):
+        if scheduler.settings.database:
+            scheduler.put_job("later", "other", At("2099-01-01T00:00Z"), connection=connection)
+
+    def test_1(self):
+        assert waiting_users() == []
+        with self.captureOnCommitCallbacks(execute=True):
+            sign_up("captured")
+        assert waiting_users() == ["captured"]
+
+    test_2 = test_3 = test_1
+
+
+class RealCommits(SimulationChecks, TransactionTestCase):
+    def test_job_exists_only_after_a_commit(self):
+        assert waiting_users() == []
+        sign_up("discarded", fails=True)
+        with transaction.atomic():
+            name = scheduler.enqueue(welcome, kwargs={"user": "kept"})
+        assert waiting_users() == ["kept"]
+        assert scheduler.delete_job(name)

@@ -1,0 +1,214 @@
+"""`enqueue` and `put_job` in each kind of Django transaction. `test_django_enqueue.py` runs this in its own process."""
+
+import asyncio
+import json
+import os
+from contextlib import suppress
+from datetime import datetime, timedelta, timezone
+from unittest import mock
+
+import django
+import pytest
+from django.conf import settings
+from django.db import connection, connections, transaction
+
+from leaselib import At, ConfigurationError, Every, Scheduler, StoreError
+from leaselib._operations.stored_jobs import open_transactions
+
+SQLITE = "django.db.backends.sqlite3"
+settings.configure(
+    DATABASES={"default": json.loads(os.environ["SHOP_DATABASE"]), "other": {"ENGINE": SQLITE, "NAME": "other.db"}},
+    INSTALLED_APPS=["leaselib.integrations.django"],
+    LEASELIB={"URL": "memory://"},
+)
+django.setup()
+
+from leaselib.integrations.django import _scheduler, _settings  # noqa: E402
+
+
+def project_scheduler(**setting):
+    with mock.patch.object(settings, "LEASELIB", setting):
+        scheduler = _scheduler.ProjectScheduler(_settings.read_project_settings())
+    scheduler.store.ping()
+    return scheduler
+
+
+@pytest.fixture
+def joined():
+    """A scheduler whose store is the default database."""
+    return project_scheduler(DATABASE="default")
+
+
+@pytest.fixture
+def separate():
+    return project_scheduler(URL=os.environ["SHOP_STORE"])
+
+
+@pytest.fixture
+def plain():
+    return Scheduler(os.environ["SHOP_STORE"])
+
+
+@pytest.fixture(params=["joined", "separate", "plain"])
+def scheduler(request):
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def autocommit_off():
+    transaction.set_autocommit(False)
+    yield
+    transaction.rollback()
+    transaction.set_autocommit(True)
+
+
+def is_visible(scheduler, name):
+    return scheduler.view(name) is not None
+
+
+def test_job_is_stored_at_once_outside_a_transaction_without_connecting(scheduler):
+    connection.close()
+    assert is_visible(scheduler, scheduler.enqueue("welcome"))
+    assert connection.connection is None
+
+
+def test_job_appears_at_the_outermost_commit_with_the_arguments_of_the_call(scheduler):
+    users = [1]
+    with transaction.atomic():
+        with transaction.atomic():
+            name = scheduler.enqueue("welcome", kwargs={"users": users})
+        users.append(2)
+        assert not is_visible(scheduler, name)
+    assert scheduler.view(name).kwargs == {"users": [1]}
+
+
+def test_rollback_discards_only_its_own_jobs(scheduler):
+    with transaction.atomic():
+        kept = scheduler.enqueue("welcome")
+        with suppress(KeyError), transaction.atomic():
+            in_savepoint = scheduler.enqueue("welcome")
+            raise KeyError
+    with transaction.atomic():
+        in_transaction = scheduler.enqueue("welcome")
+        transaction.set_rollback(True)
+    assert [is_visible(scheduler, name) for name in (kept, in_savepoint, in_transaction)] == [True, False, False]
+
+
+def test_bad_arguments_raise_before_the_commit(scheduler):
+    with transaction.atomic():
+        with pytest.raises(ConfigurationError, match="must be a JSON value"):
+            scheduler.enqueue("welcome", kwargs={"user": object()})
+        with pytest.raises(ConfigurationError, match="Did you mean 'other'"):
+            scheduler.enqueue("welcome", using="othr")
+        assert connection.run_on_commit == []
+
+
+def test_local_instance_looks_for_the_job_after_the_commit(scheduler):
+    seen = []
+
+    def poll():
+        seen.append(connection.in_atomic_block)
+
+    with mock.patch.object(scheduler._internals, "poll_stored_jobs", poll), transaction.atomic():
+        scheduler.enqueue("welcome")
+    assert seen[-1] is False
+
+
+def test_job_in_the_database_survives_an_earlier_callback_that_raises(joined):
+    with suppress(ZeroDivisionError), transaction.atomic():
+        transaction.on_commit(lambda: 1 / 0)
+        name = joined.enqueue("welcome")
+    assert is_visible(joined, name)
+
+
+def test_failure_after_the_commit_names_the_job_and_its_handler(separate):
+    outage = mock.patch.object(separate.store, "send_batch", side_effect=StoreError("It is down.", transient=True))
+    with outage, pytest.raises(StoreError) as raised, transaction.atomic():
+        name = separate.enqueue("welcome")
+    assert f"job {name!r} of handler 'welcome' may not be stored" in str(raised.value)
+    assert str(raised.value).endswith("It is down.")
+    assert raised.value.transient
+
+
+def test_using_names_the_transaction_that_counts(scheduler):
+    with transaction.atomic(using="other"):
+        following = scheduler.enqueue("welcome", using="other")
+        unrelated = scheduler.enqueue("welcome")
+        assert [is_visible(scheduler, following), is_visible(scheduler, unrelated)] == [False, True]
+    assert is_visible(scheduler, following)
+
+
+def test_store_in_a_database_of_its_own_follows_that_or_else_the_default_one():
+    scheduler = project_scheduler(DATABASE="other")
+    with transaction.atomic():
+        after_default = scheduler.enqueue("welcome")
+        with transaction.atomic(using="other"):
+            in_own = scheduler.enqueue("welcome")
+        assert [is_visible(scheduler, after_default), is_visible(scheduler, in_own)] == [False, True]
+    assert is_visible(scheduler, after_default)
+
+
+def test_connection_overrides_the_open_transaction():
+    scheduler = project_scheduler(DATABASE="other")
+    with transaction.atomic():
+        name = scheduler.enqueue("welcome", connection=connections["other"])
+        assert is_visible(scheduler, name)
+
+
+def test_job_is_stored_at_once_with_autocommit_off(scheduler, autocommit_off):
+    assert is_visible(scheduler, scheduler.enqueue("welcome"))
+
+
+def test_atomic_with_autocommit_off_loses_no_job(joined, separate, autocommit_off):
+    with transaction.atomic():
+        at_once, in_transaction = separate.enqueue("welcome"), joined.enqueue("welcome")
+    assert is_visible(separate, at_once)
+    transaction.commit()
+    assert is_visible(joined, in_transaction)
+
+
+def test_async_view_stores_at_once(scheduler):
+    async def view():
+        return scheduler.enqueue("welcome")
+
+    assert is_visible(scheduler, asyncio.run(view()))
+
+
+def in_seconds(seconds):
+    return datetime.now(timezone.utc) + timedelta(seconds=seconds)
+
+
+@pytest.fixture
+def warnings(caplog):
+    open_transactions._warn_once.cache_clear()
+    return lambda: [message for message in caplog.messages if "before your rows are committed" in message]
+
+
+@pytest.mark.parametrize(
+    "put",
+    [
+        lambda scheduler, name: scheduler.put_job(name, "welcome", At(in_seconds(0))),
+        lambda scheduler, name: scheduler.put_job(name, "welcome", Every(days=1, start=in_seconds(0))),
+        lambda scheduler, name: scheduler.put_jobs([(name, "welcome", At(in_seconds(5)))]),
+        lambda scheduler, name: scheduler.store.put_job(name, "welcome", At(in_seconds(-60))),
+    ],
+)
+def test_put_that_can_outrun_the_commit_warns_once_for_each_handler(scheduler, warnings, put, request):
+    with transaction.atomic():
+        for number in range(2):
+            put(scheduler, f"{request.node.name}:{number}")
+    (warning,) = warnings()
+    assert "'welcome'" in warning
+    assert ("connection=" in warning) is ("joined" in request.node.name)
+
+
+def test_put_that_is_safe_does_not_warn(joined, separate, warnings):
+    separate.put_job("outside", "welcome", At(in_seconds(0)))
+    with transaction.atomic():
+        separate.put_job("later", "welcome", At(in_seconds(60)))
+        separate.put_job("recurring", "welcome", Every(1))
+        separate.put_job("paused", "welcome", At(in_seconds(0)), paused=True)
+        separate.enqueue("welcome", using="other")
+        transaction.on_commit(lambda: separate.put_job("after", "welcome", At(in_seconds(0))))
+        joined.put_job("joined", "welcome", At(in_seconds(0)), connection=connection)
+    assert warnings() == []

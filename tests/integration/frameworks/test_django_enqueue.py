@@ -1,0 +1,64 @@
+"""`enqueue` in Django. Each case runs a file of tests in a process of its own, because Django's state is global."""
+
+import json
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support import postgres_servers, redis_servers
+from tests.support.web import Project
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}
+PYTEST = ("pytest", "-q", "--tb=short", "-p", "no:cacheprovider")
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    project.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    project.environment["PYTEST_ADDOPTS"] = ""  # CI passes options that only the plugins know.
+    return project
+
+
+def copy(name, project):
+    project.write("tests_of_shop.py", Path(__file__).with_name(name).read_text("utf-8"))
+
+
+@pytest.mark.parametrize("servers", [False, True], ids=["sqlite", "postgres-and-redis"])
+def test_each_kind_of_transaction(project, servers):
+    database, store = SQLITE, "sqlite:///jobs.db"
+    with ExitStack() as stack:
+        if servers:
+            port = stack.enter_context(postgres_servers.postgres_server()).port
+            database = {"HOST": "127.0.0.1", "PORT": port, "USER": "postgres", "NAME": "postgres"}
+            database["ENGINE"] = "django.db.backends.postgresql"
+            store = stack.enter_context(redis_servers.RedisServer()).url()
+        project.environment.update(SHOP_DATABASE=json.dumps(database), SHOP_STORE=store)
+        copy("django_enqueue_transactions.py", project)
+        assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
+
+
+@pytest.mark.parametrize(
+    ("runner", "setting"),
+    [
+        ("django", {"DATABASE": "default"}),
+        ("django", {"URL": "sqlite:///jobs.db"}),
+        ("django", {"URL": "memory://"}),
+        ("django", {"URL": "memory://", "TEST_URL": "sqlite:///test.db"}),
+        ("pytest", {"DATABASE": "default"}),
+        ("pytest", {"URL": "redis://127.0.0.1:1"}),  # Tests never connect to it.
+    ],
+    ids=str,
+)
+def test_project_tests_find_their_own_jobs(project, runner, setting):
+    project.write("shop_settings.py", "SECRET_KEY = 'test'\nINSTALLED_APPS = ['leaselib.integrations.django']\n")
+    project.append("shop_settings.py", f"DATABASES = {{'default': {SQLITE}}}\nLEASELIB = {setting}")
+    project.environment["DJANGO_SETTINGS_MODULE"] = "shop_settings"
+    copy("django_enqueue_tests.py", project)
+    if runner == "django":
+        assert "Ran 13 tests" in project.run("django", "test", "tests_of_shop")
+    else:
+        assert "13 passed" in project.run(*PYTEST, "-p", "pytest_django.plugin", "tests_of_shop.py")
