@@ -30,7 +30,7 @@ SEARCHES = {
             "chord",
             "revoke",
         ],
-        *["sidekiq", "perform_in", "dead set", "unique jobs", "throttle", "enqueue", "quiet"],
+        *["sidekiq", "perform_in", "dead set", "unique jobs", "throttle", "quiet"],
         *["cronjob", "concurrencyPolicy", "backoffLimit"],
     ],
     "deployment": ["liveness probe", "helm", "sidecar", "serverless", "rollout"],
@@ -39,7 +39,7 @@ SEARCHES = {
     "stores": ["autoscaling", "throughput", "connection pool"],
     "retries": ["retry policy", "exponential backoff"],
     "monitoring": ["alerting"],
-    "stored-jobs": ["progress bar", "background job"],
+    "stored-jobs": ["enqueue", "progress bar", "background job"],
 }
 """What users of Celery, Sidekiq and Kubernetes type, by the page that answers it."""
 
