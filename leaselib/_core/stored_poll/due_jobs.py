@@ -21,6 +21,7 @@ class DueJobs:
         store_ms = instance.host.store_ms(now_ms)
         hung = instance.hung_keys()
         self._retry_unloadable_jobs(now_ms)
+        enqueued, instance.enqueued = instance.enqueued, {}
         for handler in instance.handlers:
             instance.attendance.watching_since_ms(handler, store_ms)  # The first call starts the count.
             pause = instance.handler_pauses.get(handler)
@@ -30,7 +31,11 @@ class DueJobs:
                 continue
             if handler not in self._scans:
                 self._scans[handler] = DueScan(instance, handler)
-            self._scans[handler].start_round(now_ms)
+            scan = self._scans[handler]
+            # Not in a backlog, where it would wait anyway, and not if it could be on another shard than the pauses.
+            if handler in enqueued and not scan.has_more and not instance.host.is_sharded:
+                instance.host.jobs_to_prefetch.append(enqueued[handler])
+            scan.start_round(now_ms)
 
     def _retry_unloadable_jobs(self, now_ms: int) -> None:
         """Let the scans see the jobs that were set aside: each after its backoff, and all after an outage."""

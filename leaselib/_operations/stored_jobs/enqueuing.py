@@ -37,7 +37,7 @@ class NewOneOff(Put):
         retention: Duration,
         options: Mapping[str, Any],
     ) -> None:
-        self._delay_ms = duration_ms("delay", delay, min_ms=0)
+        self.delay_ms = duration_ms("delay", delay, min_ms=0)
         suffix = f":{randomness.SYSTEM.token()}"
         name = check_name("handler", handler)[: MAX_NAME_LENGTH - len(suffix)] + suffix
         super().__init__(store, name, handler, At(from_ms(0)), kwargs, retention, **options)
@@ -45,7 +45,7 @@ class NewOneOff(Put):
     def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
         if state.metadata:
             return None  # The response to this call's own write was lost, and the job has been edited since.
-        self.schedule = At(from_ms(now_ms + self._delay_ms))
+        self.schedule = At(from_ms(now_ms + self.delay_ms))
         self._definition = self._definition._replace(schedule=self.schedule.describe())
         return super().plan_edit(state, now_ms)
 
