@@ -1,6 +1,6 @@
-"""Measure what a web request pays to create a job, and how soon a job that is due now starts. Requires Linux.
+"""Measure what a web request pays to create or read a job, and how soon a job that is due now starts. Requires Linux.
 
-    python benchmarks/bench_requests.py [--stores redis postgres] [--rounds 3] [--seconds 2] [--threads 16]
+    python benchmarks/bench_requests.py [--stores redis postgres] [--rounds 3] [--seconds 2] [--threads 16] [--large N]
 
 README.md explains the figures. The requests, the worker and the proxy that delays the store are separate processes.
 """
@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import itertools
 import math
 import multiprocessing
+import os
 import random
 import statistics
 import tempfile
@@ -32,25 +32,30 @@ from harness.common import (
     store_url,
     versions,
 )
-from harness.libraries import WEB_APPS, Enqueue
+from harness.copies import copy_name, fill_with_copies
+from harness.libraries import RUNS_FILE, WEB_APPS, Enqueue
 from harness.processes import Figures, empty_store, read_starts, running, wait_until
 
+from leaselib import Scheduler
+
 KINDS = ("redis", "postgres")
+PEERS = ("huey", "procrastinate")
 ROUND_TRIP_S = 0.02
 THREADS = 16
 SECONDS = 2
 LATER_S = 3_600
 """The jobs of the timed calls are due this much later, so that none of them runs."""
-STARTS = 12
-MAX_START_GAP_S = 0.8
+STARTS = 9
+START_GAP_S = (0.15, 0.45)
 """Jobs that are due now are created at random intervals, so that they meet the worker's polls at different points."""
-COLUMNS = {
-    "many_median": "Many names, median (ms)",
-    "many_p99": "Many names, p99 (ms)",
-    "one_median": "One name, median (ms)",
-    "one_p99": "One name, p99 (ms)",
-    "start": "Start (ms)",
+FEW_JOBS, MANY_JOBS = 1_000, 1_000_000
+VIEWS = 1_000
+CALL_COLUMNS = {
+    f"{call}_{figure}": f"{call.capitalize()}, {figure} (ms)"
+    for call in ("enqueue", "debounce", "view")
+    for figure in ("median", "p99")
 }
+START_COLUMNS = {"worker_start": "Start in a worker (ms)", "own_start": "Start in the web process (ms)"}
 
 
 def time_calls(call: Callable[[], object], threads: int, seconds: int) -> tuple[float, float]:
@@ -77,54 +82,107 @@ def time_starts(enqueue: Enqueue, runs: Path) -> float:
     wait_until(lambda: read_starts(runs), runs)
     called_at = {}
     for job in range(1, STARTS + 1):
-        time.sleep(random.uniform(0, MAX_START_GAP_S))
+        time.sleep(random.uniform(*START_GAP_S))
         called_at[job] = time.time()
         enqueue(job, 0)
     wait_until(lambda: len(read_starts(runs)) > STARTS, runs)
     return statistics.median(start.at - called_at[start.job] for start in read_starts(runs)[1:]) * 1000
 
 
+def prepare(library: str, url: str) -> None:
+    """Create procrastinate's schema, which its worker and its web process would otherwise both try at once."""
+    WEB_APPS[library].connect(url)
+
+
 def send_requests(library: str, url: str, runs: Path, threads: int, seconds: int) -> Figures:
     """Act as a web process, which creates jobs and runs none."""
-    app = WEB_APPS[library]
-    enqueue = app.connect(url)
-    figures = {"start": time_starts(enqueue, runs)}
-    unused = itertools.count(STARTS + 1)
-    figures["many_median"], figures["many_p99"] = time_calls(lambda: enqueue(next(unused), LATER_S), threads, seconds)
-    if app.replaces_by_name:
-        figures["one_median"], figures["one_p99"] = time_calls(
-            partial(enqueue, next(unused), LATER_S), threads, seconds
-        )
+    client = WEB_APPS[library].connect(url)
+    figures = {"worker_start": time_starts(client.enqueue, runs)}
+    calls = {"view": partial(client.view, client.enqueue(0, 0)), "enqueue": partial(client.enqueue, 0, LATER_S)}
+    if client.debounce:
+        calls["debounce"] = partial(client.debounce, LATER_S)
+    for name, call in calls.items():
+        figures[f"{name}_median"], figures[f"{name}_p99"] = time_calls(call, threads, seconds)
     return figures
+
+
+def run_own_jobs(library: str, url: str, runs: Path) -> Figures:
+    """Act as a web process that runs the jobs that it creates."""
+    runs.write_text("")
+    os.environ[RUNS_FILE] = str(runs)
+    return {"own_start": time_starts(WEB_APPS[library].connect_as_worker(url).enqueue, runs)}
 
 
 def measure(kind: str, library: str, server: str, threads: int, seconds: int) -> Figures:
     """Run a library's worker and its web process, with an empty store that is distant for both."""
+    app = WEB_APPS[library]
     with (
         tempfile.TemporaryDirectory() as folder,
         empty_store(kind, server) as direct_url,
         proxied(direct_url) as (proxy, url),
         ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as web_process,
     ):
+        web_process.submit(prepare, library, direct_url).result()
         proxy.requests.delay = proxy.answers.delay = ROUND_TRIP_S / 2
         runs = Path(folder, "runs")
-        with running((WEB_APPS[library].worker,), kind, url, 0, runs):
-            return web_process.submit(send_requests, library, url, runs, threads, seconds).result()
+        with running((app.worker,), kind, url, 0, runs):
+            figures = web_process.submit(send_requests, library, url, runs, threads, seconds).result()
+        if app.connect_as_worker:
+            figures |= web_process.submit(run_own_jobs, library, url, runs).result()
+        return figures
 
 
-def requests_table(servers: Mapping[str, str], rounds: int, threads: int = THREADS, seconds: int = SECONDS) -> str:
-    """Measure each library on those of the servers that it supports."""
+def time_view_ms(scheduler: Scheduler, jobs: int) -> float:
+    name = copy_name(random.randint(1, jobs))
+    began_s = time.perf_counter()
+    state = scheduler.view(name).state
+    duration_ms = (time.perf_counter() - began_s) * 1000
+    assert state == "waiting", state
+    return duration_ms
+
+
+def compare_sizes(kind: str, large: int) -> list[float]:
+    """Return the median duration of `view` in a small and a large store. Calls are mixed, so both see the same load."""
+    with contextlib.ExitStack() as stack:
+        schedulers = {}
+        for jobs in (FEW_JOBS, large):
+            url = stack.enter_context(store_url(kind))
+            fill_with_copies(kind, url, jobs)
+            scheduler = Scheduler(url)
+            stack.callback(scheduler.store.close)
+            schedulers[scheduler] = jobs
+        durations_ms = {scheduler: [] for scheduler in schedulers}
+        for scheduler in random.choices(list(schedulers), k=VIEWS):
+            durations_ms[scheduler].append(time_view_ms(scheduler, schedulers[scheduler]))
+    return [statistics.median(each) for each in durations_ms.values()]
+
+
+def requests_tables(
+    servers: Mapping[str, str], rounds: int, threads: int = THREADS, seconds: int = SECONDS, large: int = MANY_JOBS
+) -> str:
+    """Measure each library on those of the servers that it supports, and then `view` in a large store."""
     measurements = {
         (STORES[kind], library): partial(measure, kind, library, server, threads, seconds)
         for kind, server in servers.items()
         for library, app in WEB_APPS.items()
         if kind in app.stores
     }
-    rows = [
-        [*titles, *(number(figures[key]) if key in figures else "not available" for key in COLUMNS)]
-        for titles, figures in medians(measurements, rounds).items()
-    ]
-    return markdown_table(["Store", "Library", *COLUMNS.values()], rows, text_columns=2)
+    results = medians(measurements, rounds)
+    tables = []
+    for columns in (CALL_COLUMNS, START_COLUMNS):
+        rows = [
+            [*titles, *(number(figures[key]) if key in figures else "not available" for key in columns)]
+            for titles, figures in results.items()
+        ]
+        tables.append(markdown_table(["Store", "Library", *columns.values()], rows, text_columns=2))
+    rows = []
+    for kind in servers:
+        few_ms, many_ms = compare_sizes(kind, large)
+        rows.append(
+            [STORES[kind], number(few_ms), f"{number(many_ms)} ({many_ms / few_ms:.2f}\N{MULTIPLICATION SIGN})"]
+        )
+    tables.append(markdown_table(["Store", *(f"View among {jobs:,} jobs (ms)" for jobs in (FEW_JOBS, large))], rows))
+    return "\n\n".join(tables)
 
 
 def main() -> None:
@@ -133,12 +191,13 @@ def main() -> None:
     parser.add_argument("--rounds", type=positive, default=3)
     parser.add_argument("--seconds", type=positive, default=SECONDS, help="Repeat each kind of call for this long.")
     parser.add_argument("--threads", type=positive, default=THREADS)
+    parser.add_argument("--large", type=positive, default=MANY_JOBS, help="Time `view` among this many stored jobs.")
     options = parser.parse_args()
-    require_packages(["huey"])
+    require_packages(PEERS)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
-        print(versions(servers, "huey"), flush=True)
-        print(requests_table(servers, options.rounds, options.threads, options.seconds))
+        print(versions(servers, *PEERS), flush=True)
+        print(requests_tables(servers, options.rounds, options.threads, options.seconds, options.large))
 
 
 if __name__ == "__main__":

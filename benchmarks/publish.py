@@ -18,9 +18,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import bench_peers
+import bench_requests
 import bench_rolling
 from bench_idle import idle_table
-from bench_requests import requests_table
 from bench_scaling import scaling_table
 from bench_storage import storage_table
 from failover import trials
@@ -33,8 +33,8 @@ HERE = Path(__file__).parent
 MIN_ROUNDS = 3
 HEADLINE = r"(?s)One process starts .*?shared\sstore\."
 ALL_PACKAGES = [*(each for name in bench_peers.PEERS for each in LIBRARIES[name].packages), *trials.PACKAGES]
-STANDALONE_PARTS = {"rolling": "procrastinate", "requests": "huey"}
-"""The parts that state their own load, with the only other library that each needs."""
+STANDALONE_PARTS = {"rolling": ("procrastinate",), "requests": bench_requests.PEERS}
+"""The parts that state their own load, with the other libraries that each needs."""
 Servers = Mapping[str, str]
 
 
@@ -93,8 +93,9 @@ def scheduled(servers: Servers, options: argparse.Namespace) -> str:
 
 
 def requests(servers: Servers, options: argparse.Namespace) -> str:
-    setup = describe_setup({kind: servers[kind] for kind in ("redis", "postgres")}, "huey")
-    return f"{requests_table(servers, options.rounds)}\n\n{setup}"
+    servers = {kind: servers[kind] for kind in bench_requests.KINDS}
+    setup = describe_setup(servers, *bench_requests.PEERS)
+    return f"{bench_requests.requests_tables(servers, options.rounds)}\n\n{setup}"
 
 
 def describe_setup(servers: Servers, *packages: str) -> str:
@@ -137,7 +138,9 @@ def main() -> None:
         write_section("failover", render_failover(results))
         return
     is_standalone = all(name in STANDALONE_PARTS for name in options.parts)
-    require_packages([STANDALONE_PARTS[name] for name in options.parts] if is_standalone else ALL_PACKAGES)
+    require_packages(
+        [package for name in options.parts for package in STANDALONE_PARTS[name]] if is_standalone else ALL_PACKAGES
+    )
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
         if not is_standalone:

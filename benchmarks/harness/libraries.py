@@ -32,8 +32,8 @@ MINUTELY_JOBS = 2
 
 Program = Callable[[str, str, int], None]
 """One process of a library. It takes the kind of store, its URL and the number of jobs."""
-Enqueue = Callable[[int, float], None]
-"""A call that creates a one-off. It takes the job's number, and in how many seconds the job is due."""
+Enqueue = Callable[[int, float], Any]
+"""A call that creates a one-off and returns its ID. It takes the job's number, and in how many seconds it is due."""
 
 
 @functools.cache
@@ -324,45 +324,72 @@ def leaselib_worker(kind: str, url: str, count: int) -> None:
     scheduler.start()
 
 
-def leaselib_client(url: str) -> Enqueue:
-    from leaselib import At, Scheduler
-
-    scheduler = Scheduler(url)
-    scheduler.handler("run")(record_run)
-
-    def enqueue(job: int, delay_s: float) -> None:
-        due = datetime.now(timezone.utc) + timedelta(seconds=delay_s)
-        scheduler.put_job(f"job:{job}", "run", At(due), kwargs={"job": job})
-
-    return enqueue
-
-
 def huey_worker(kind: str, url: str, count: int) -> None:
     app = _huey(kind, url)
     app.task(name="run")(record_run)
     app.create_consumer(workers=WORKERS).run()
 
 
-def huey_client(url: str) -> Enqueue:
-    task = _huey("redis", url).task(name="run")(record_run)
+def procrastinate_worker(kind: str, url: str, count: int) -> None:
+    app = _procrastinate(url)
+    app.task(name="run")(record_run)
+    app.run_worker(concurrency=WORKERS)
 
-    def enqueue(job: int, delay_s: float) -> None:
-        if delay_s:
-            task.schedule((job,), delay=delay_s)
-        else:
-            task(job)
 
-    return enqueue
+class Client(NamedTuple):
+    """The calls that a web request makes."""
+
+    enqueue: Enqueue
+    view: Callable[[Any], object]
+    """Read the state or the result of the job with this ID."""
+    debounce: Callable[[float], object] | None = None
+    """Make one particular job due in this many seconds, whether or not it is already waiting."""
+
+
+def leaselib_client(url: str, *, is_instance: bool = False) -> Client:
+    from leaselib import At, Scheduler
+
+    scheduler = Scheduler(url, max_workers=WORKERS)
+    scheduler.handler("run", **({"jitter": 0} if is_instance else {}))(record_run)
+    if is_instance:
+        scheduler.start()
+
+    def debounce(delay_s: float) -> None:
+        due = datetime.now(timezone.utc) + timedelta(seconds=delay_s)
+        scheduler.put_job("debounced", "run", At(due), kwargs={"job": 0})
+
+    return Client(
+        lambda job, delay_s: scheduler.enqueue("run", kwargs={"job": job}, delay=delay_s), scheduler.view, debounce
+    )
+
+
+def huey_client(url: str) -> Client:
+    app = _huey("redis", url)
+    task = app.task(name="run")(record_run)
+    return Client(
+        lambda job, delay_s: (task.schedule((job,), delay=delay_s) if delay_s else task(job)).id,
+        functools.partial(app.result, preserve=True),
+    )
+
+
+def procrastinate_client(url: str) -> Client:
+    app = _procrastinate(url)
+    task = app.task(name="run")(record_run)
+    app.open()
+    return Client(
+        lambda job, delay_s: (task.configure(schedule_in={"seconds": delay_s}) if delay_s else task).defer(job=job),
+        app.job_manager.get_job_status,
+    )
 
 
 class WebApp(NamedTuple):
     """A library in the comparison of what a request pays."""
 
     worker: Program
-    connect: Callable[[str], Enqueue]
+    connect: Callable[[str], Client]
     stores: tuple[str, ...]
-    replaces_by_name: bool
-    """Whether a second call with the same number replaces the waiting job."""
+    connect_as_worker: Callable[[str], Client] | None = None
+    """Like `connect`, but the web process also runs the jobs, as soon as it can."""
 
 
 class Library(NamedTuple):
@@ -419,8 +446,11 @@ BACKLOGS = {
     "procrastinate": Backlog(procrastinate_backlog, {"postgres": 1000}),
 }
 WEB_APPS = {
-    "leaselib": WebApp(leaselib_worker, leaselib_client, ("redis", "postgres"), replaces_by_name=True),
-    "Huey": WebApp(huey_worker, huey_client, ("redis",), replaces_by_name=False),
+    "leaselib": WebApp(
+        leaselib_worker, leaselib_client, ("redis", "postgres"), functools.partial(leaselib_client, is_instance=True)
+    ),
+    "Huey": WebApp(huey_worker, huey_client, ("redis",)),
+    "procrastinate": WebApp(procrastinate_worker, procrastinate_client, ("postgres",)),
 }
 _IDLE_ON_BOTH: dict[str, Program] = {
     "leaselib": leaselib_idle,
