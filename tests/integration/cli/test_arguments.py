@@ -3,6 +3,8 @@
 import re
 import runpy
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -304,3 +306,11 @@ def test_help_has_valid_examples_and_does_not_offer_the_older_flags(cli, command
     examples = re.findall(r"(?m)^  leaselib (.*)", text)
     assert [parse_arguments(example.split(), None).url for example in examples] == ["sqlite:///jobs.db"] * 3
     assert not re.search("--failed|--all-failures|--lost", text.partition("Examples:")[0])
+
+
+@pytest.mark.system
+@pytest.mark.slow
+def test_command_imports_no_other_command():
+    code = "import sys, leaselib.cli; leaselib.cli.main(['runs', 'memory://', 'job']); print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    assert [name for name in modules if name.startswith("leaselib.cli._commands.")] == ["leaselib.cli._commands.runs"]
