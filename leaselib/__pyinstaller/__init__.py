@@ -1,4 +1,4 @@
-"""The entry point through which PyInstaller finds `hook-leaselib.py`."""
+"""The entry point through which PyInstaller finds the hooks in this folder."""
 
 from __future__ import annotations
 

@@ -114,8 +114,9 @@ def test_check_for_jobs_starts_no_polling_thread_in_a_servers_master(project):
 @pytest.mark.system
 @pytest.mark.slow
 @pytest.mark.parametrize("program", ["django", "flask"])
-def test_help_lists_every_subcommand(project, program):
-    assert set(COMMANDS) <= set(re.findall(r"\w+", project.run(program, "leaselib", "--help")))
+def test_help_describes_every_subcommand(project, program):
+    described = re.findall(r"(?m)^    ([a-z]+) +[A-Z]", project.run(program, "leaselib", "--help"))
+    assert described == list(COMMANDS)
 
 
 @pytest.fixture

@@ -40,6 +40,7 @@ class Command(BaseCommand):
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
         parser.add_argument("arguments", nargs=argparse.REMAINDER, action=_ExtractDjangoOptions, metavar="...")
         parser.add_argument("--skip-checks", action="store_true", help="Skip the system checks of worker and check.")
+        _command.describe_commands(parser, "format_help")
 
     def handle(self, *_args: Any, arguments: list[str], verbosity: int, **options: Any) -> None:
         if arguments[:1] in (["worker"], ["check"]) and not options["skip_checks"]:
