@@ -35,7 +35,7 @@ def test_default_heartbeat_depends_on_the_lease(lease: float, heartbeat_ms: int)
         (None, 1, 0),
         (0, 60_000, 0),
         (8, 60_000, 8_000),
-        (8, 5_000, 5_000),
+        (8, 5_000, 3_750),
     ],
 )
 def test_jitter_is_limited_by_the_gap_between_slots(jitter: float | None, gap_ms: int, expected_ms: int):

@@ -34,11 +34,11 @@ def test_same_seed_gives_the_same_history():
 
 @pytest.mark.parametrize(
     ("every", "options", "max_jitter_ms"),
-    [(60, {}, 1_000), (5, {}, 500), (0.1, {}, 10), (60, {"jitter": 2.5}, 2_500), (60, {"jitter": 3_600}, 60_000)],
+    [(60, {}, 1_000), (5, {}, 500), (0.1, {}, 10), (60, {"jitter": 2.5}, 2_500), (60, {"jitter": 3_600}, 45_000)],
 )
 @pytest.mark.parametrize("share", [0.0, 1.0])
 def test_claim_is_delayed_by_jitter(every, options, max_jitter_ms, share):
-    """The default is at most a second or a tenth of the interval. No jitter exceeds the interval."""
+    """The default is at most a second or a tenth of the interval. No jitter exceeds three quarters of it."""
     world = World()
     job = JobSpec("job", Every(every), job_options({"catch_up": 0, "max_late": 3_600, **options}))
     world.instance(job, share=share)
