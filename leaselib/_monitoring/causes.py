@@ -13,7 +13,7 @@ from leaselib._util.clock import to_ms
 
 
 class Cause(NamedTuple):
-    """The likely cause of an overdue slot, and whether the job needs nothing but a free thread."""
+    """The likely cause of an overdue slot, and whether the job may need nothing but a free thread."""
 
     text: str
     waits_for_worker: bool = False
@@ -37,13 +37,12 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):
         return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")
     busy, total = count_workers(running)
-    load = (
-        f"It is waiting for a thread. The instances with {subject} last reported using {busy} of their {total} threads."
-    )
+    load = f"The instances with {subject} last reported using {busy} of their {total} threads."
     if busy >= total:
-        return Cause(f"{load} Raise max_workers or add instances.", waits_for_worker=True)
-    if busy and job.handler is not None:
-        return Cause(f"{load} Check the handler's own max_workers.", waits_for_worker=True)
+        return Cause(f"It is waiting for a thread. {load} Raise max_workers or add instances.", waits_for_worker=True)
+    if busy and job.handler is not None:  # Instances do not report a handler's limit on threads.
+        advice = "If the handler sets its own max_workers, check that. Otherwise, they may be slow to reach the store."
+        return Cause(f"No instance started this run. {load} {advice}", waits_for_worker=True)
     return Cause(
         f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "
         f"reach the store; {last.name} was last seen at {format_utc(last.seen)}."

@@ -135,6 +135,8 @@ class SQLiteConnection:
                 if is_checkpoint_due and not self._config.read_only:
                     file.checkpointer.run(transaction.checkpoint_occasion)
             except BaseException as error:
+                if transaction.writes and is_locked(error):
+                    self._write_gate.lock_conflicts += 1
                 self._recover(error)
                 raise
             return result

@@ -30,8 +30,9 @@ _TRANSIENT_ADVICE = "The operation can be retried. If the error persists, check 
 _LOCK_ADVICE = (
     "Another connection has an open transaction that writes to the file, and SQLite allows one writer at a time. "
     "Commit sooner, for example after put_job(connection=...), ctx.confirm() or ctx.finish(), "
-    "or give leaselib its own file."
+    "or give leaselib its own file. If no transaction stays open for that long, check for a slow disk."
 )
+_SLOW_DISK_ADVICE = "No other connection held the file's lock, so check for a slow disk or an overloaded machine."
 _PATH_ADVICE = (
     "Use a file that this user can read and write, in an existing, writable directory. "
     "SQLite creates -wal and -shm files next to it. If a server changes its user, as with gunicorn's --user, "
@@ -45,6 +46,10 @@ _DAMAGE_ADVICE = (
 
 class WriteGateTimeoutError(TimeoutError):
     """Another thread of this process was still writing, or waiting for the file's lock, at the deadline."""
+
+    def __init__(self, *, was_file_locked: bool) -> None:
+        super().__init__("Timed out waiting for other threads of this process to finish writing")
+        self.was_file_locked = was_file_locked
 
 
 def is_locked(error: BaseException) -> bool:
@@ -96,10 +101,13 @@ def store_error(error: Exception, path: str) -> StoreError:
     if isinstance(error, StoreError):
         return error
     text = str(error) or type(error).__name__
-    locked = is_locked(error) or isinstance(error, WriteGateTimeoutError)
+    locked = is_locked(error) or (isinstance(error, WriteGateTimeoutError) and error.was_file_locked)
     if locked:
         transient = True
         advice = _LOCK_ADVICE
+    elif isinstance(error, WriteGateTimeoutError):
+        transient = True
+        advice = _SLOW_DISK_ADVICE
     elif isinstance(error, sqlite3.Error) and not text.startswith(_NO_ACCESS):
         transient = text.startswith(_TRANSIENT)
         advice = _TRANSIENT_ADVICE if transient else _DAMAGE_ADVICE

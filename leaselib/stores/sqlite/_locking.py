@@ -55,11 +55,13 @@ class WriteGate:
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self._cooldown_end_s = 0.0
+        self.lock_conflicts = 0  # How often a writer has found the file locked by another connection.
 
     def run(self, write: Callable[[], T], deadline_s: float) -> T:
         """Call `write` once no other thread is writing. Raise TimeoutError if the deadline passes first."""
+        earlier_conflicts = self.lock_conflicts
         if not self.lock.acquire(timeout=max(0.0, deadline_s - now_s())):
-            raise WriteGateTimeoutError("Timed out waiting for other threads of this process to finish writing")
+            raise WriteGateTimeoutError(was_file_locked=self.lock_conflicts != earlier_conflicts)
         try:
             cooldown_s = min(deadline_s, self._cooldown_end_s) - now_s()
             if cooldown_s > 0:

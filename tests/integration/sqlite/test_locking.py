@@ -165,6 +165,27 @@ def test_timeout_at_the_gate_affects_only_that_call(store):
     assert not store._write_gate.lock.locked()
 
 
+def test_wait_for_a_slow_write_is_not_blamed_on_a_transaction(store):
+    store.ping()
+    with store._write_gate.lock, raises_transient("check for a slow disk") as caught:
+        store.purge("job", timeout=0.01)
+    assert not caught.value.locked
+    assert "open transaction" not in str(caught.value)
+
+
+@pytest.mark.slow
+def test_wait_for_a_thread_that_finds_the_file_locked_is_blamed_on_the_transaction(store, db):
+    store.ping()
+    db.execute("BEGIN IMMEDIATE")
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(store.purge, "job")
+        until(lambda: store._write_gate.lock_conflicts, "the first writer to find the file locked")
+        with raises_transient("other threads of this process.*open transaction") as caught:
+            store.purge("job", timeout=0.3)
+        db.execute("ROLLBACK")
+    assert (caught.value.locked, waiting.result()) == (True, 0)
+
+
 @pytest.mark.slow
 def test_garbage_collected_store_closes_its_file(path):
     store = SQLiteStore(path)
