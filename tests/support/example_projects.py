@@ -49,7 +49,8 @@ class Example(Project):
         shutil.copytree(source, folder, ignore=shutil.ignore_patterns("db.sqlite3*", "jobs.db*"))
         super().__init__(folder)
         self.port = free_port()
-        for name in (*pages.table(f"examples/{self.name}/README.md", "Variable"), "PYTEST_ADDOPTS"):
+        shared, own = (pages.table(f"examples/{page}README.md", "Variable") for page in ("", f"{self.name}/"))
+        for name in (*shared, *own, "PYTEST_ADDOPTS"):
             self.environment.pop(name, None)
         self.environment.update(PORT=str(self.port), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
         self.environment["PYTHONPATH"] = f"{folder}{os.pathsep}{checkout}"
@@ -128,10 +129,10 @@ class FlaskExample(Example):
 
     def migrate(self):
         self.run("flask", "db", "migrate")
-        assert len(list(self.folder.glob("migrations/versions/*.py"))) == 1, "an empty migration was generated"
+        assert len(list(self.folder.glob("migrations/versions/*.py"))) == 2, "an empty migration was generated"
         self.append("app.py", "class Tag(db.Model):\n    id = db.Column(db.Integer, primary_key=True)")
         assert "Detected added table 'tag'" in self.run("flask", "db", "migrate")
-        assert "Running upgrade 0001" in self.run("flask", "db", "upgrade")
+        assert "Running upgrade 0002" in self.run("flask", "db", "upgrade")
 
     def flush(self):
         self.run_in_application("db.drop_all(); db.create_all(); assert Reminder.query.count() == 0")
@@ -146,7 +147,7 @@ class FlaskExample(Example):
         )
 
     def run_tests(self):
-        assert "5 passed" in self.run("pytest")
+        assert "8 passed" in self.run("pytest")
 
     def run_in_application(self, code):
         self.write("chore.py", f"from app import *\napp = create_app()\napp.app_context().push()\n{code}")
@@ -171,7 +172,7 @@ class DjangoExample(Example):
     def migrate(self):
         self.append("reminders/models.py", "class Tag(models.Model):\n    id = models.IntegerField(primary_key=True)")
         self.run("manage.py", "makemigrations")
-        assert "0002_tag... OK" in self.run("manage.py", "migrate")
+        assert "0003_tag... OK" in self.run("manage.py", "migrate")
 
     def flush(self):
         self.run("manage.py", "dumpdata", "--output", "data.json")
@@ -183,5 +184,5 @@ class DjangoExample(Example):
         self.run("manage.py", "shell", "-c", "from django.core.cache import cache; assert cache.clear()")
 
     def run_tests(self):
-        assert "Ran 4 tests" in self.run("manage.py", "test")
-        assert "4 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")
+        assert "Ran 7 tests" in self.run("manage.py", "test")
+        assert "7 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")

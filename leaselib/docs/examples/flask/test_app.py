@@ -3,7 +3,7 @@ from datetime import date, datetime, timedelta, timezone
 from unittest.mock import patch
 
 import pytest
-from app import Reminder, create_app, db, jobs, today
+from app import Export, Reminder, create_app, db, jobs, today
 from flask.testing import FlaskClient
 from sqlalchemy.exc import DisconnectionError
 
@@ -21,7 +21,7 @@ def client() -> Iterator[FlaskClient]:
 @pytest.mark.parametrize("in_one_transaction", [False, True])
 def test_reminder_is_sent_when_due(client: FlaskClient, in_one_transaction: bool) -> None:
     client.application.config["JOBS_IN_DATABASE"] = in_one_transaction  # The memory store accepts any connection.
-    with Simulation(jobs.scheduler, "remind", at=datetime.now(timezone.utc)) as simulation:
+    with Simulation(jobs.scheduler, "remind") as simulation:
         client.post("/reminders", data={"text": "Tea", "seconds": 180})
         simulation.advance(minutes=2)
         assert not db.session.scalar(db.select(Reminder.sent_on))
@@ -30,8 +30,7 @@ def test_reminder_is_sent_when_due(client: FlaskClient, in_one_transaction: bool
 
 
 def test_database_error_is_retried_without_an_alert(client: FlaskClient) -> None:
-    now = datetime.now(timezone.utc)
-    with patch("app.mail") as mail, Simulation(jobs.scheduler, "remind", at=now, raise_errors=False) as simulation:
+    with patch("app.mail") as mail, Simulation(jobs.scheduler, "remind", raise_errors=False) as simulation:
         client.post("/reminders", data={"text": "Tea", "seconds": 60})
         with patch.object(db.session, "get", side_effect=DisconnectionError):
             simulation.advance(seconds=100)
@@ -60,3 +59,34 @@ def test_report_is_sent_after_downtime() -> None:
         simulation.start()
         simulation.advance(minutes=1)
     mail.assert_called_once_with("Report for 2026-03-01", "Reminders sent: 1")
+
+
+def test_export_page_waits_and_then_offers_the_file(client: FlaskClient) -> None:
+    db.session.add_all([Reminder(id="1", text="Tea"), Reminder(id="2", text="=tea()"), Reminder(id="3", text="Lunch")])
+    db.session.commit()
+    with Simulation(jobs.scheduler, "export_reminders") as simulation:
+        page = client.post("/exports", data={"search": "tea"}).location
+        assert "<progress" in client.get(page).text
+        assert client.get(f"{page}/reminders.csv").status_code == 404
+        simulation.advance(seconds=5)
+        assert "Reminders exported: 2" in client.get(page).text
+        content = client.get(f"{page}/reminders.csv").data.decode("utf-8-sig")
+    assert content.splitlines() == ["text,sent_on", "'=tea(),", "Tea,"]
+
+
+def test_failed_export_is_shown(client: FlaskClient) -> None:
+    with Simulation(jobs.scheduler, "export_reminders", raise_errors=False) as simulation:
+        page = client.post("/exports").location
+        with patch.object(db.session, "scalars", side_effect=DisconnectionError):
+            simulation.advance(seconds=5)
+        assert "The export failed" in client.get(page).text
+
+
+@pytest.mark.usefixtures("client")
+def test_only_old_exports_are_deleted() -> None:
+    db.session.add(Export(id="1", content="old", created_on=today() - timedelta(days=8)))
+    db.session.add(Export(id="2", content="new", created_on=today() - timedelta(days=6)))
+    db.session.commit()
+    with Simulation(jobs.scheduler, "delete_old_exports") as simulation:
+        simulation.advance(hours=2)
+    assert db.session.scalars(db.select(Export.content)).all() == ["new"]

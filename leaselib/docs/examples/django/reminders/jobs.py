@@ -1,13 +1,15 @@
+import csv
+import io
 import logging
-from datetime import datetime, timedelta
+from datetime import timedelta
 
 from django.conf import settings
 from django.core.mail import send_mail
 from django.utils import timezone
 
-from leaselib import At, RunContext
+from leaselib import RunContext
 from leaselib.integrations.django import scheduler
-from reminders.models import Reminder
+from reminders.models import Export, Reminder
 
 
 @scheduler.on_problem
@@ -30,12 +32,7 @@ def nightly_report(ctx: RunContext) -> None:
     mail(f"Report for {day}", f"Reminders sent: {count}")
 
 
-def add_reminder(reminder_id: str, when: datetime, connection: object = None) -> None:
-    kwargs = {"reminder_id": reminder_id}
-    scheduler.put_job(f"remind:{reminder_id}", "remind", At(when), kwargs=kwargs, connection=connection)
-
-
-@scheduler.handler("remind", max_runtime="2min")
+@scheduler.handler(max_runtime="2min")
 def remind(ctx: RunContext, reminder_id: str) -> None:
     """Send a reminder. If that fails, try again after 1, 2, 4 and 8 minutes."""
     waiting = Reminder.objects.filter(id=reminder_id, sent_on=None)
@@ -46,3 +43,29 @@ def remind(ctx: RunContext, reminder_id: str) -> None:
         mail("Reminder", reminder.text)
     waiting.update(sent_on=timezone.localdate())
     logging.getLogger(__name__).info("Reminder: %r", reminder.text)
+
+
+def as_cell(text: str) -> str:
+    """Keep a spreadsheet from running a user's text as a formula."""
+    return f"'{text}" if text.lstrip().startswith(("=", "+", "-", "@")) else text
+
+
+@scheduler.handler(heartbeat=1, max_runtime="30min")  # Progress reaches the store with each heartbeat.
+def export_reminders(ctx: RunContext, search: str) -> dict[str, object]:
+    """Save a CSV file in the database, where every web server finds it. After a crash, this starts again."""
+    reminders = list(Reminder.objects.filter(text__icontains=search).order_by("text"))
+    file = io.StringIO()
+    writer = csv.writer(file)
+    writer.writerow(["text", "sent_on"])
+    for done, reminder in enumerate(reminders, start=1):
+        writer.writerow([as_cell(reminder.text), reminder.sent_on])
+        ctx.progress(done, len(reminders))
+        ctx.check()
+    export = Export.objects.create(content=file.getvalue())
+    return {"export_id": str(export.id), "rows": len(reminders)}  # A result holds at most 16 KiB.
+
+
+@scheduler.every(hours=1, covers_missed=True, max_runtime="2min")
+def delete_old_exports() -> None:
+    """Delete the files that no page links to any more. leaselib keeps a one-off for 7 days."""
+    Export.objects.filter(created_on__lt=timezone.localdate() - timedelta(days=7)).delete()

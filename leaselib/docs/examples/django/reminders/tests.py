@@ -3,17 +3,17 @@ from unittest.mock import patch
 
 from django.core import mail
 from django.db import OperationalError
-from django.test import TransactionTestCase
+from django.test import TestCase, TransactionTestCase
 from django.utils import timezone
 
 from leaselib.integrations.django import scheduler
 from leaselib.testing import Simulation
-from reminders.models import Reminder
+from reminders.models import Export, Reminder
 
 
 class JobTests(TransactionTestCase):
     def test_reminder_is_sent_when_due(self) -> None:
-        with Simulation(scheduler, "remind", at=timezone.now()) as simulation:
+        with Simulation(scheduler, "remind") as simulation:
             self.client.post("/reminders", {"text": "Tea", "seconds": 180})
             simulation.advance(minutes=2)
             assert not Reminder.objects.get().sent_on
@@ -21,7 +21,7 @@ class JobTests(TransactionTestCase):
             assert Reminder.objects.get().sent_on
 
     def test_database_error_is_retried_without_an_alert(self) -> None:
-        with Simulation(scheduler, "remind", at=timezone.now(), raise_errors=False) as simulation:
+        with Simulation(scheduler, "remind", raise_errors=False) as simulation:
             self.client.post("/reminders", {"text": "Tea", "seconds": 60})
             with patch("django.db.models.QuerySet.first", side_effect=OperationalError):
                 simulation.advance(seconds=100)
@@ -45,3 +45,30 @@ class JobTests(TransactionTestCase):
             simulation.start()
             simulation.advance(minutes=1)
         assert [(sent.subject, sent.body) for sent in mail.outbox] == [("Report for 2026-03-01", "Reminders sent: 1")]
+
+
+class ExportTests(TestCase):
+    def test_page_waits_and_then_offers_the_file(self) -> None:
+        Reminder.objects.bulk_create(Reminder(text=text) for text in ("Tea", "=tea()", "Lunch"))
+        with Simulation(scheduler, "export_reminders") as simulation:
+            page = self.client.post("/exports", {"search": "tea"}).url
+            self.assertContains(self.client.get(page), "<progress")
+            assert self.client.get(f"{page}/reminders.csv").status_code == 404
+            simulation.advance(seconds=5)
+            self.assertContains(self.client.get(page), "Reminders exported: 2")
+            content = self.client.get(f"{page}/reminders.csv").getvalue().decode("utf-8-sig")
+        assert sorted(content.splitlines()) == ["'=tea(),", "Tea,", "text,sent_on"]
+
+    def test_failure_is_shown(self) -> None:
+        with Simulation(scheduler, "export_reminders", raise_errors=False) as simulation:
+            page = self.client.post("/exports").url
+            with patch.object(Export.objects, "create", side_effect=OperationalError):
+                simulation.advance(seconds=5)
+            self.assertContains(self.client.get(page), "The export failed")
+
+    def test_only_old_exports_are_deleted(self) -> None:
+        Export.objects.create(content="old", created_on=timezone.localdate() - timedelta(days=8))
+        Export.objects.create(content="new", created_on=timezone.localdate() - timedelta(days=6))
+        with Simulation(scheduler, "delete_old_exports") as simulation:
+            simulation.advance(hours=2)
+        assert Export.objects.get().content == "new"

@@ -1,19 +1,22 @@
 import base64
+import io
+import logging
 import os
-from datetime import timedelta
 
 from django import forms
 from django.conf import settings
 from django.core.cache import cache
-from django.db import connection, transaction
-from django.http import HttpRequest, HttpResponse, JsonResponse
-from django.utils import timezone
+from django.db import transaction
+from django.http import FileResponse, Http404, HttpRequest, HttpResponse, JsonResponse
+from django.shortcuts import get_object_or_404, redirect, render
 from django.utils.crypto import constant_time_compare
 from django.views.decorators.csrf import csrf_exempt
 
+from leaselib import JobView, StoreError
+from leaselib.integrations.django import scheduler
 from leaselib.integrations.django.dashboard import dashboard
-from reminders.jobs import add_reminder
-from reminders.models import Reminder
+from reminders.jobs import export_reminders, remind
+from reminders.models import Export, Reminder
 
 dashboard_pages = dashboard()
 
@@ -21,6 +24,10 @@ dashboard_pages = dashboard()
 class ReminderForm(forms.Form):
     text = forms.CharField()
     seconds = forms.IntegerField(min_value=0, max_value=365 * 86400)
+
+
+class ExportForm(forms.Form):
+    search = forms.CharField(label="Containing", max_length=100, required=False)
 
 
 def count_reminders(_request: HttpRequest) -> HttpResponse:
@@ -33,13 +40,44 @@ def create_reminder(request: HttpRequest) -> HttpResponse:
     form = ReminderForm(request.POST)
     if not form.is_valid():
         return JsonResponse(form.errors, status=400)
-    when = timezone.now() + timedelta(seconds=form.cleaned_data["seconds"])
-    reminder_id = str(Reminder.objects.create(text=form.cleaned_data["text"]).id)
-    if "DATABASE" in settings.LEASELIB:  # The row and its job commit together.
-        add_reminder(reminder_id, when, connection=connection)
-    else:
-        transaction.on_commit(lambda: add_reminder(reminder_id, when))
-    return JsonResponse({"job": f"remind:{reminder_id}"}, status=201)
+    reminder = Reminder.objects.create(text=form.cleaned_data["text"])
+    # The job is stored only if the transaction commits.
+    name = scheduler.enqueue(remind, kwargs={"reminder_id": str(reminder.id)}, delay=form.cleaned_data["seconds"])
+    return JsonResponse({"job": name}, status=201)
+
+
+def create_export(request: HttpRequest) -> HttpResponse:
+    form = ExportForm(request.POST if request.method == "POST" else None)
+    if not form.is_valid():
+        return render(request, "reminders/export.html", {"form": form})
+    name = scheduler.enqueue(export_reminders, kwargs={"search": form.cleaned_data["search"]}, jitter=0)
+    return redirect("show_export", name)
+
+
+def find_export_job(name: str) -> JobView:
+    """Return an export's job. With logins, also put the user's ID into its kwargs, and compare it here."""
+    job = scheduler.view(name)
+    if job is None or job.handler != "export_reminders":
+        raise Http404
+    return job
+
+
+def show_export(request: HttpRequest, name: str) -> HttpResponse:
+    try:
+        return render(request, "reminders/export.html", {"job": find_export_job(name)})
+    except StoreError as error:
+        logging.getLogger(__name__).warning("The state of an export is unavailable: %s", error)
+        # With status 503, Django would mail its admins on each reload.
+        return HttpResponse("The export's state is unavailable. This page will try again.", headers={"Refresh": "5"})
+
+
+def download_export(_request: HttpRequest, name: str) -> FileResponse:
+    job = find_export_job(name)
+    if job.state != "success":
+        raise Http404
+    export = get_object_or_404(Export, id=job.result["export_id"])
+    content = export.content.encode("utf-8-sig")  # Excel recognizes UTF-8 only by this signature.
+    return FileResponse(io.BytesIO(content), content_type="text/csv", as_attachment=True, filename="reminders.csv")
 
 
 def jobs_dashboard(request: HttpRequest) -> HttpResponse:

@@ -6,5 +6,8 @@ urlpatterns = [
     path("", views.count_reminders),
     path("admin/", admin.site.urls),
     path("reminders", views.create_reminder),
+    path("exports", views.create_export, name="create_export"),
+    path("exports/<name>", views.show_export, name="show_export"),
+    path("exports/<name>/reminders.csv", views.download_export, name="download_export"),
     re_path("^jobs/[a-z.]*$", views.jobs_dashboard),
 ]
