@@ -11,8 +11,9 @@ from leaselib._hosts.django import transactions
 from leaselib._model.records import JobState
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
+from leaselib._operations.stored_jobs.put_planning import plan_delete
 from leaselib._operations.stored_jobs.rollbacks import TestCaseRollbacks
-from leaselib._operations.updates import Change
+from leaselib._operations.updates import Change, update_job
 from leaselib._util import randomness
 from leaselib._util.clock import from_ms
 from leaselib._util.foreign_options import unknown_enqueue_option
@@ -78,7 +79,7 @@ def enqueue(
         put(connection)
     elif transactions.is_in_test_case(atomic):
         put(connection)
-        rollbacks.on_rollback(atomic, partial(StoredJobs(store, connection=None, timeout=timeout).delete, job.name))
+        rollbacks.on_rollback(atomic, partial(update_job, store, job.name, plan_delete, timeout=timeout))
     elif connection is not None or atomic.alias == store._django_database:
         put(atomic if connection is None else connection)
         if transactions.commits_at_exit(atomic):

@@ -15,6 +15,7 @@ plain_scheduler = Scheduler("memory://")
 
 @scheduler.handler
 def welcome(user):
+    assert user != "broken"
     mailed.append(user)
 
 
@@ -59,6 +60,16 @@ class EachTestFindsOnlyItsOwnJobs(SimulationChecks, TestCase):
     def test_plain_scheduler(self):
         plain_scheduler.enqueue("welcome")
         assert len(list(plain_scheduler.find_jobs())) == 1
+
+    def test_rollback_of_a_failed_job_is_not_reported(self):
+        with Simulation(scheduler, raise_errors=False) as simulation:
+            with transaction.atomic(), self.assertLogs("leaselib"):
+                name = scheduler.enqueue(welcome, kwargs={"user": "broken"})
+                simulation.advance(seconds=5)
+                assert scheduler.view(name).state == "failed"
+                transaction.set_rollback(True)
+            with self.assertNoLogs("leaselib", "WARNING"):
+                assert scheduler.view(name) is None
 
     def test_put_job_is_not_reported(self):
         with self.assertNoLogs("leaselib"), transaction.atomic():

@@ -8,9 +8,11 @@ from unittest import mock
 
 import pytest
 
-from leaselib import At, ConfigurationError, Scheduler
+from leaselib import At, ConfigurationError, MemoryStore, Scheduler
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util import clock
 from leaselib.testing import Simulation
+from tests.support.waiting import until
 
 START = datetime(2030, 1, 1, tzinfo=timezone.utc)
 
@@ -143,6 +145,18 @@ def test_delay_counts_on_the_clock_of_the_store(store, skew_ms):
         names = [scheduler.enqueue("export", delay="10min") for _ in range(2)]  # The second estimates the time.
     for name in names:
         assert timedelta(minutes=10) <= scheduler.get_job(name).schedule.when - before < timedelta(minutes=11)
+
+
+def test_running_instance_enqueues_in_one_round_trip():
+    store = MemoryStore()
+    store.machine_clock = False  # As on a server.
+    with Scheduler(store) as scheduler:
+        scheduler.handler(export)
+        until(lambda: scheduler.health().clock_offset is not None, "the instance knows the store's clock")
+        with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
+            name = scheduler.enqueue(export, kwargs={"user": 1}, delay="1h")
+        assert [type(call.args[0][0]) for call in send.call_args_list if name in str(call)] == [UpdateJobMetadata]
+        assert timedelta(minutes=59) < scheduler.view(name).next - store.now() < timedelta(minutes=61)
 
 
 def test_simulation_runs_a_job_after_its_delay(scheduler):
