@@ -5,6 +5,7 @@ import json
 import pytest
 
 from leaselib import At, overview
+from leaselib._model.requests import GetRun
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms
@@ -205,6 +206,20 @@ def test_rerun_is_refused_while_a_try_can_do_the_work(stage, refusal, flags, cap
     site = reminder(stage, 2, lambda site: site.command("rerun", JOB, OWN_TIME, *flags), overlap="allow")
     assert refusal in capsys.readouterr().err
     assert site.sent == ["tea"]
+
+
+def test_rerun_of_missing_work_is_refused_if_the_try_succeeds_during_the_command(capsys):
+    def rerun(site):
+        (run,) = site.store.unfinished([JOB])
+        site.intercept(
+            lambda request: isinstance(request, GetRun),
+            lambda execute: (site.store.finish(JOB, run.slot, run.token, "success"), execute())[1],
+        )
+        site.command("rerun", JOB, OWN_TIME, "--missing", "--detach")
+
+    site = reminder("running", 2, rerun)
+    assert "has just been rerun or dismissed" in capsys.readouterr().err
+    assert site.calls == [1, 11]
 
 
 @each_try

@@ -52,7 +52,10 @@ class Reruns(StartingAction):
             is_repetition = self._has_succeeded(state, original_ms)
         # Others may rerun the slot meanwhile, so this is checked at first, after a wait, and after each conflict.
         check_slot = partial(
-            self._check_slot_can_be_rerun, slot_ms=original_ms, is_named=slot is not None, is_repetition=is_repetition
+            self._check_slot_can_be_rerun,
+            slot_ms=original_ms,
+            must_be_missing=slot is None or only_if_missing,
+            is_repetition=is_repetition,
         )
 
         state = self._check_can_start(job, wait_ms)
@@ -141,12 +144,14 @@ class Reruns(StartingAction):
 
     # Whether its work is done, or being done
 
-    def _check_slot_can_be_rerun(self, state: JobState, *, slot_ms: int, is_named: bool, is_repetition: bool) -> None:
+    def _check_slot_can_be_rerun(
+        self, state: JobState, *, slot_ms: int, must_be_missing: bool, is_repetition: bool
+    ) -> None:
         """Raise if the rerun would do work twice, unless the caller has asked for that."""
         self._check_no_other_rerun(state, slot_ms)
         if not is_repetition and not ranges.contains(state, slot_ms):
             check_no_waiting_try(state)
-        if not is_named and not self._is_missing(state, slot_ms):
+        if must_be_missing and not self._is_missing(state, slot_ms):
             raise _just_rerun(state.job, slot_ms)
 
     def _check_no_other_rerun(self, state: JobState, slot_ms: int) -> None:
