@@ -72,8 +72,8 @@ INVARIANTS = {
     "S46": "A bulk repair reruns no slot whose last try was cancelled, or whose call is known to hang. A rerun "
     "without a slot does not choose a hung one either. Both also hold while its instance stalls for under a minute.",
     "S47": "While its calls succeed, a repair does not make a job's list of missing work longer.",
-    "S48": "No try of a one-off comes early, beyond its limit, or after a success, a new time, a deletion or a "
-    "cancellation. A failure that another try follows sends no alert.",
+    "S48": "No try of a one-off comes early, beyond its limit, or after a success, a new time, a deletion, a "
+    "dismissal or a cancellation. A failure that another try follows sends no alert.",
     "L1": "Every due slot promptly gets a run or a reported reason, and that reason is true.",
     "L2": "A run is taken over or closed within two heartbeats, plus request time, after its lease ends.",
     "L6": "Without the store, a handler is aborted within 250 ms after its local deadline or its process resumes.",

@@ -32,6 +32,7 @@ class Reminder:
         self.ended_by = [edit for edit in edits if edit.time_ms is None or edit.time_ms > time_ms]
         self.failure_alerts = [alert for alert in day.entries("alert") if " failed" in alert.subject]
         self.cancellations = day.entries("cancel", job)
+        self.dismissals = day.entries("dismissal", job)
 
     def excess(self):
         """Describe each run or alert that should not have happened."""
@@ -45,7 +46,7 @@ class Reminder:
                 yield f"was tried too early at {following.slot_ms}"
             if any(f"<{self.job} {run.slot_ms}>" in alert.error for alert in self.failure_alerts):
                 yield f"sent an alert about {run.slot_ms}, although another try followed"
-        for call in (*self.ended_by, *(one for one in self.cancellations if one.result)):
+        for call in (*self.ended_by, *(one for one in self.cancellations + self.dismissals if one.result)):
             if any(self._start_ms(run) > call.at_ms for run in self.tries):
                 yield f"was tried after the {call.kind} at {call.at_ms}"
 
@@ -54,6 +55,10 @@ class Reminder:
         if self.ended_by or self.cancellations:
             return
         evening, end = self.day.entries("evening")[0], self.day.entries("end")[0]
+        if self._may_be_dismissed():
+            if any(one.result for one in self.dismissals) and self.job in evening.listed and self.runs == self.tries:
+                yield "was listed although it was dismissed"
+            return
         # A run whose instances all died may never have called the handler.
         was_interrupted = any(run.status == "interrupted" for run in self.all_runs)
         if all(run.status == "failed" for run in self.tries) and len(self.tries) < TRIES and not was_interrupted:
@@ -63,6 +68,12 @@ class Reminder:
             yield "was listed although it was done" if was_done else "was neither done nor listed"
         if not self.was_sent or self.job in end.listed:
             yield "was not repaired"
+
+    def _may_be_dismissed(self):
+        """Return whether a dismissal came after the last try had failed. Its response may have been lost."""
+        if not self.tries or self.tries[-1].status == "success":
+            return False
+        return any(one.at_ms >= self.tries[-1].ended_ms for one in self.dismissals)
 
     def _start_ms(self, run):
         return self.day.first_win(self.job, run.slot_ms).at_ms

@@ -9,6 +9,10 @@ TRIES = 4
 DELAY_MS = 3_000
 DAY_MS = 300_000
 EDITS = ("same_put", "new_text", "new_time", "delete", "cancel", "pause")
+COMMANDS = ("dismiss_by_time", "rerun_by_time", "cancel_by_time")
+SAVES = ("delete_and_put", "postpone_and_undo")
+WAITS_MS = (0, 600, 2_000, 20_000)
+"""From the start of a call to a command, which then finds that call running or ended."""
 FAULTS = ("kill_runner", "kill_runner", "freeze_runner", "stop_runner", "outage", "lose_responses", "hold", "duplicate")
 
 
@@ -25,5 +29,20 @@ def make_reminder_plan(seed):
                 actions.append(Action(rng.choice(kinds), at_ms, job=job, during=moment, duration_ms=duration_ms))
     for kind in ("deploy", "deploy", "downtime", "repair", "repair", "repair"):
         actions.append(Action(kind, rng.randrange(DAY_MS), duration_ms=rng.choice(DOWNTIMES_MS)))
+    actions += _make_commands(Random(f"commands-{seed}"))
     program = Program("web", hosts=rng.choice((1, 2, 3)), workers=3, jobs={}, handlers={"remind": None})
     return Plan(seed, (program,), tuple(sorted(actions, key=lambda action: action.at_ms)))
+
+
+def _make_commands(rng):
+    actions = []
+    for number in range(16):
+        job, at_ms, count = f"order:{number}", rng.randrange(DAY_MS), rng.choice((0, 1, 2, TRIES, TRIES))
+        actions.append(Action("remind", at_ms, job=job, count=count))
+        last_call = min(count + 1, TRIES)
+        moment = f"call {rng.choice((last_call, rng.randint(1, last_call)))}"
+        actions.append(Action(rng.choice(COMMANDS), at_ms, job=job, during=moment, duration_ms=rng.choice(WAITS_MS)))
+        actions.append(Action(rng.choice(SAVES), at_ms, job=job, during="sent", duration_ms=rng.choice(WAITS_MS)))
+    if rng.random() < 1 / 2:
+        actions.append(Action("switch_stores", DAY_MS, during="evening"))
+    return actions

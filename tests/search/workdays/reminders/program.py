@@ -12,8 +12,8 @@ from collections import Counter, defaultdict
 from tests.search.workdays.clients import Clients
 from tests.search.workdays.plan import HEARTBEAT_MS, LEASE_MS, Definition
 from tests.search.workdays.program import CALM_MS, INSTANCE_LATENCY_S, ErrorLog, HandlerError
-from tests.search.workdays.reminders.plan import DELAY_MS, TRIES, make_reminder_plan
-from tests.search.workdays.world import World, now_ms, sleep_ms, to_ms, wait_until
+from tests.search.workdays.reminders.plan import DAY_MS, DELAY_MS, TRIES, make_reminder_plan
+from tests.search.workdays.world import World, from_ms, now_ms, sleep_ms, to_ms, wait_until
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_threads import KERNEL
@@ -46,6 +46,8 @@ class Site:
         self._runners = {}
         self._times_ms = {}
         self._failures_left = Counter()
+        self._calls = Counter()
+        self._saved = set()
         self._clients = Clients(world)
         for _ in range(world.plan.programs[0].hosts):
             self._start()
@@ -73,6 +75,8 @@ class Site:
         world.log("try", job=ctx.job, token=ctx.token, time_ms=time_ms)
         world.last_activity_ms = now_ms()
         self._runners[ctx.job] = instance
+        self._calls[ctx.job] += 1
+        world.reach(f"call {self._calls[ctx.job]}", ctx.job)
         with ctx.retry_later(on=HandlerError, tries=TRIES, delay=DELAY_MS / 1_000):
             if self._failures_left[ctx.job] > 0 and not world.is_evening:
                 self._failures_left[ctx.job] -= 1
@@ -82,6 +86,8 @@ class Site:
                 raise HandlerError(f"<{ctx.job} {to_ms(ctx.slot)}>")
             ctx.sleep(1)
             world.log("sent", job=ctx.job, token=ctx.token, time_ms=time_ms)
+            world.reach("sent", ctx.job)
+            sleep_ms(1)
 
     # Edits
 
@@ -104,9 +110,11 @@ class Site:
         self.same_put(action)
 
     def same_put(self, action, text="tea"):
-        job, time_ms = action.job, self._times_ms[action.job]
+        self._put("edit", action.job, self._times_ms[action.job], text)
+
+    def _put(self, kind, job, time_ms, text="tea"):
         schedule, kwargs = self._world.schedule_of(Definition(0, time_ms)), {"time_ms": time_ms, "text": text}
-        self._call("edit", job, lambda store: store.put_job(job, "remind", schedule, kwargs=kwargs), time_ms=time_ms)
+        self._call(kind, job, lambda store: store.put_job(job, "remind", schedule, kwargs=kwargs), time_ms=time_ms)
 
     def new_text(self, action):
         self.same_put(action, "coffee")
@@ -122,6 +130,51 @@ class Site:
 
     def repair(self, action=None):
         self._clients.command("rerun", "--handler", "remind", "--missing", "--yes", "--detach")
+
+    # Commands that name a reminder's own time
+
+    def _own_time(self, action):
+        sleep_ms(action.duration_ms)
+        return from_ms(self._times_ms[action.job])
+
+    def dismiss_by_time(self, action):
+        time = self._own_time(action)
+        self._call("dismissal", action.job, lambda store: store.dismiss(action.job, time))
+
+    def cancel_by_time(self, action):
+        time = self._own_time(action)
+        self._call("cancel", action.job, lambda store: len(store.cancel(action.job, time)))
+
+    def rerun_by_time(self, action):
+        self._clients.command("rerun", action.job, self._own_time(action).isoformat(), "--missing", "--detach")
+
+    # Edits that leave a sent reminder as it was
+
+    def delete_and_put(self, action):
+        sleep_ms(action.duration_ms)
+        self._save(action.job)
+
+    def _save(self, job):
+        self._saved.add(job)
+        self._call("save", job, lambda store: store.delete_job(job))
+        self._put("save", job, self._times_ms[job])
+
+    def postpone_and_undo(self, action):
+        sleep_ms(action.duration_ms)
+        self._saved.add(action.job)
+        for delay_ms in (10 * DAY_MS, 0):
+            self._put("save", action.job, self._times_ms[action.job] + delay_ms)
+
+    def switch_stores(self, action):
+        """Move the jobs while nothing is running, and save the sent reminders in the new store."""
+        hosts = len(self._schedulers)
+        while self._schedulers:
+            self._schedulers.popitem()[1].stop()
+        self._clients.export_and_import()
+        for job in sorted(self._saved):
+            self._save(job)
+        for _ in range(hosts):
+            self._start()
 
     # Faults
 
@@ -180,6 +233,9 @@ def run_day(plan, store_arguments):
             thread.start()
     log_when_calm("evening")
     world.is_evening = True
+    for thread in world.waiting.pop(("evening", None), ()):
+        thread.start()
+        thread.join()
     site.repair()
     log_when_calm("end")
     world.log_runs()
