@@ -1,5 +1,6 @@
 """The previous release works beside the current code in a rolling upgrade and a rollback."""
 
+import json
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -37,6 +38,20 @@ scheduler.handler("note")(lambda ctx: sys.stdout.write(ctx.job + "\\n"))
 with scheduler:
     for line in sys.stdin:
         scheduler.put_job(line.strip(), "note", At(datetime.now(timezone.utc) + timedelta(seconds=0.5)))
+"""
+HANDLER_OPTIONS_PROGRAM = """
+import json, sys, time
+from leaselib import Every, Scheduler, overview
+
+url, own, other = sys.argv[1:]
+scheduler = Scheduler(url, runner=own, max_late=600)
+scheduler.handler(own, overlap="allow", max_runtime=9, lease=60)(lambda: None)
+scheduler.put_job(own, own, Every(days=365))
+with scheduler:
+    while not any(job.has_instance for job in overview(scheduler.store) if job.name == other):
+        time.sleep(0.05)
+    print(json.dumps(overview(scheduler.store, [other])[0].versions[0].options), flush=True)
+    sys.stdin.read()
 """
 
 
@@ -159,6 +174,21 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
     with instance(deployment.old_root) as old:
         create_and_await(old)
     assert sorted(started) == sorted([*created, "left-waiting"])
+
+
+def test_each_version_reads_the_handler_limits_that_the_other_reports(deployment):
+    def start(root, own, other):
+        command = [sys.executable, "-c", HANDLER_OPTIONS_PROGRAM, deployment.cluster.url, own, other]
+        return subprocess.Popen(command, cwd=root, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    limits = {"max_late_ms": 600_000, "max_runtime_ms": 9_000}
+    with start(deployment.old_root, "old", "new") as old, start(PROJECT_ROOT, "new", "old") as new:
+        try:
+            assert json.loads(old.stdout.readline()) == limits
+            assert json.loads(new.stdout.readline()).items() >= limits.items()
+        finally:
+            old.kill()
+            new.kill()
 
 
 @pytest.mark.parametrize("release", [FIRST_RELEASE, SECOND_RELEASE])

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from leaselib._model.effective_options import read_options
 from leaselib._model.metadata import Pause
 from leaselib._model.missing import failed_runs, kinds, ranges
 from leaselib._model.pauses import paused_periods
-from leaselib._model.recorded_options import read_options
 from leaselib._model.records import JobState, RunRecord
 from leaselib._model.requests import GetRun, ListRuns
 from leaselib._model.slots import has_slot, schedule_of
@@ -42,6 +42,6 @@ def is_past_slot(state: JobState, slot_ms: int, now_ms: int, handler_pause: Call
     facts = state.facts
     if facts.handler is None or schedule.next_ms(slot_ms) is None:
         return False
-    jitter_ms = read_options(state, {}).max_jitter_ms
+    jitter_ms = read_options(state).max_jitter_ms
     paused = paused_periods(facts, handler_pause(facts.handler), schedule, now_ms, jitter_ms)
     return any(slot_ms in times for times in paused)

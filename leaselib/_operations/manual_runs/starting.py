@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from leaselib._config.jobs import Job
-from leaselib._model import registry
+from leaselib._model.effective_options import read_options
 from leaselib._model.fleet import Fleet
 from leaselib._model.missing import kinds
 from leaselib._model.records import JobState
@@ -115,8 +115,7 @@ class StartingAction(Action):
 
 def _allows_overlap(state: JobState, holders: list[Instance], local: Job | None) -> bool:
     if state.facts.is_stored:
-        # The option may come from the handler, which only the instances know. Assume the default in that case.
-        return registry.overlap_of(state.metadata) == "allow"
+        return read_options(state, Fleet(holders).options_of_handler(state.facts.handler or "")).allows_overlap
     if holders:
         return holders[0].jobs.get(state.job, {}).get("overlap") == "allow"
     return local is not None and local.options.get("overlap") == "allow"
