@@ -18,7 +18,7 @@ MORE_SEEDS = range(400, 1_500)
     "seeds", [QUICK_SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.release)], ids=["quick", "more"]
 )
 def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
-    """Reproduce a failure with `Walk(seed).report()`."""
+    """Replay a failure with `python -m tests.search random_operations --seed SEED`."""
     broken = {}
     for seed in range(seeds.start * effort, seeds.stop * effort):
         violations = Walk(seed).report().violations

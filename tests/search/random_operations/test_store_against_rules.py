@@ -26,7 +26,7 @@ from leaselib._model.run_input import RunInput
 from leaselib._util.clock import from_ms, to_ms
 from tests.search.random_operations.explorer import GAP_MS, JOB, Walk
 from tests.search.random_operations.side_by_side import HANDLERS, WHOLE_INDEXES, SideBySide, options_of
-from tests.support.history.base import Entry
+from tests.support.history.base import Entry, Violation
 from tests.support.history.decisions import check
 from tests.support.store_registry import StoreUnderTest
 
@@ -330,18 +330,28 @@ def test_store_matches_the_rules_on_generated_operations(sut: StoreUnderTest, ef
     )
 
 
+def walk_on_store(sut: StoreUnderTest, seed: int) -> tuple[Walk, list[Violation]]:
+    """Take a walk on a store and on the rules, assert that they agree, and return the walk and its violations."""
+    now_ms = to_ms(sut.store.now())
+    start_ms = now_ms + -now_ms % GAP_MS
+    sut.clock.advance((start_ms - now_ms) / 1000)
+    mirror = Mirror(sut, f"walk-{seed}", start_ms)
+    walk = Walk(seed, store=mirror, start_ms=start_ms)
+    violations = walk.report().violations
+    mirror.both.compare()
+    mirror.both.store.close()
+    return walk, violations
+
+
 @DEPTHS
 @pytest.mark.timeout(900)
-def test_store_matches_the_rules_on_random_walks(sut: StoreUnderTest, effort: int, percent: int) -> None:
+def test_store_matches_the_rules_on_random_walks(
+    sut: StoreUnderTest, store_name: str, effort: int, percent: int
+) -> None:
     for seed in range(scale_for_store(sut, WALKS * percent // 100) * effort):
-        now_ms = to_ms(sut.store.now())
-        start_ms = now_ms + -now_ms % GAP_MS
-        sut.clock.advance((start_ms - now_ms) / 1000)
-        mirror = Mirror(sut, f"walk-{seed}", start_ms)
-        report = Walk(seed, store=mirror, start_ms=start_ms).report()
-        mirror.both.compare()
-        mirror.both.store.close()
-        assert not report.violations, f"seed {seed}: {[str(violation) for violation in report.violations]}"
+        print(f"replay: python -m tests.search random_operations --seed {seed} --store {store_name}")
+        _, violations = walk_on_store(sut, seed)
+        assert not violations, f"seed {seed}: {[str(violation) for violation in violations]}"
 
 
 def test_claim_options_reproduce_the_request() -> None:

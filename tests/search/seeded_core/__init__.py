@@ -12,5 +12,5 @@ To add a fault:
 2. Apply it in `injector`, or in `network` if it affects requests. Relax as few invariants as possible for it.
 3. Add the situation that it should reach to `branches`, and a bug that only this fault reveals to `mutation`.
 
-See `python -m tests.search.seeded_core --help`.
+See `python -m tests.search seeded_core --help`.
 """

@@ -18,7 +18,7 @@ MAX_SHRUNK_FAILURES = 3
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.search.seeded_core", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.search seeded_core", description=__doc__)
     parser.add_argument("--seeds", type=int, default=2_000, metavar="N", help="Run N seeds (default: 2000).")
     parser.add_argument("--first", type=int, metavar="SEED", help="Start here (default: 0, or random with --forever).")
     parser.add_argument("--jobs", type=int, default=2, metavar="N", help="Use N processes (default: 2).")

@@ -112,6 +112,6 @@ def describe_failure(result):
         *map(str, plan.jobs),
         f"instances={len(plan.hosts)} workers={plan.workers} shard={plan.shard!r} settled_ms={plan.settled_ms}",
         *(f"fault {index}: {plan.faults[index]}" for index in kept),
-        f"replay: {shlex.quote(sys.executable)} -m tests.search.seeded_core --seed {plan.seed} --faults {faults}",
+        f"replay: {shlex.quote(sys.executable)} -m tests.search seeded_core --seed {plan.seed} --faults {faults}",
     ]
     return "\n  ".join(lines)

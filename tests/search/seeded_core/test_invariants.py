@@ -219,4 +219,4 @@ def test_exception_is_reported_with_a_replay_command(monkeypatch):
     assert [violation.id for violation in result.violations] == ["crash"]
     text = runner.describe_failure(result)
     assert "ZeroDivisionError" in text
-    assert f"replay: {shlex.quote(sys.executable)} -m tests.search.seeded_core --seed 0 --faults none" in text
+    assert f"replay: {shlex.quote(sys.executable)} -m tests.search seeded_core --seed 0 --faults none" in text

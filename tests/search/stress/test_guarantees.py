@@ -8,11 +8,12 @@ from tests.search.stress.scenarios import WORKLOADS, make_scenario
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
-def assert_guarantees(workload, seeds, new_store):
+def assert_guarantees(workload, seeds, backend, new_store):
     for seed in seeds:
         report = run_scenario(workload, seed, new_store())
         violations = check_report(make_scenario(workload, seed), report)
-        assert not violations, f"{workload}, seed {seed}:\n" + "\n".join(map(str, violations[:10]))
+        replay = f"python -m tests.search stress --seed {seed} --workload {workload} --store {backend}"
+        assert not violations, "\n".join([*map(str, violations[:10]), f"replay: {replay}"])
 
 
 @pytest.mark.slow
@@ -26,8 +27,8 @@ def assert_guarantees(workload, seeds, new_store):
         ("redis", "restarts"),
     ],
 )
-def test_guarantees_hold(workload, new_store, effort):
-    assert_guarantees(workload, range(effort), new_store)
+def test_guarantees_hold(workload, backend, new_store, effort):
+    assert_guarantees(workload, range(effort), backend, new_store)
 
 
 @pytest.mark.release
@@ -35,8 +36,8 @@ def test_guarantees_hold(workload, new_store, effort):
 @pytest.mark.parametrize(
     ("backend", "seeds"), [("memory", 6), ("sqlite", 1), ("redis", 1), ("redis-cluster", 1), ("postgres", 1)]
 )
-def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, new_store, effort):
-    assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), new_store)
+def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, backend, new_store, effort):
+    assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), backend, new_store)
 
 
 @pytest.mark.release

@@ -45,7 +45,7 @@ Seeds
 Replaying and comparing
 -----------------------
 
-A day replays exactly; see `python -m tests.search.workdays --help`.
+A day replays exactly; see `python -m tests.search workdays --help`.
 
 To show that a refactoring changes no behavior, compare
 the output of `--digest` with that for the earlier checkout, given by `--package`. A digest covers every call, event,

@@ -16,7 +16,7 @@ from tests.support.virtual_programs import BACKENDS, empty_stores
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.search.workdays", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.search workdays", description=__doc__)
     parser.add_argument("--seeds", type=int, default=20, metavar="N", help="Run N seeds (default: 20).")
     parser.add_argument("--first", type=int, default=0, metavar="SEED", help="Start here (default: 0).")
     parser.add_argument("--seed", type=int, help="Replay one seed and print its journal.")

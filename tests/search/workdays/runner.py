@@ -32,5 +32,5 @@ def run_day(seed, action_indexes=None, store_arguments=(), package_root=PROJECT_
 def assert_days_pass(backend, seeds, new_store):
     for seed in seeds:
         _, violations = run_day(seed, store_arguments=new_store())
-        replay = f"{shlex.quote(sys.executable)} -m tests.search.workdays --store {backend} --seed {seed}"
+        replay = f"{shlex.quote(sys.executable)} -m tests.search workdays --store {backend} --seed {seed}"
         assert not violations, "\n".join([*map(str, violations[:10]), f"replay: {replay}"])
