@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from leaselib import At, RedisStore, Scheduler
+from leaselib import At, RedisStore, Scheduler, StoreError
 from leaselib.cli import main
 from leaselib.stores import ERROR, OK, WARNING
 from leaselib.stores.redis._errors import ACL_RULES
@@ -215,6 +215,25 @@ def test_check_finds_one_edit_through_the_other_scheme(service, connect, check, 
     assert check(old) == check(new) == {}
     store.put_job("remind:4", "remind", At(current_second()))
     assert "remind:4" in check(new)["indexes"]
+
+
+@pytest.mark.parametrize(
+    ("error", "is_reported"),
+    [
+        pytest.param(StoreError("The job is locked.", transient=True, job="remind:1"), True, id="transient"),
+        pytest.param(StoreError("The server refuses scripts."), True, id="whole store"),
+        pytest.param(StoreError("The job is malformed.", job="remind:1"), False, id="one damaged job"),
+    ],
+)
+def test_search_for_stranded_jobs_skips_only_a_damaged_job(service, connect, monkeypatch, error, is_reported):
+    old, new = (connect(f"{scheme}://127.0.0.1:{service.port}") for scheme in SCHEMES)
+    old.put_job("remind:1", "remind", LATER)
+    monkeypatch.setattr(other_scheme, "inspect_jobs", lambda executor, jobs, deadline: [error] * len(jobs))
+    if is_reported:
+        with pytest.raises(StoreError, match=str(error)):
+            new._check_indexes(5)
+    else:
+        assert new._check_indexes(5) == []
 
 
 def test_user_from_the_manual_is_denied_nothing_and_is_warned_about_eviction(start_service, caplog):

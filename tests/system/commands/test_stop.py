@@ -91,6 +91,13 @@ def test_outcome_of_a_command_that_finishes(start_job, handler, expected):
     assert (outcome(), Path("second").exists()) == (expected, False)
 
 
+def test_command_that_times_out_fails_the_run_even_if_it_exits_with_status_0(start_job):
+    command = "trap 'exit 0' TERM; echo $PPID $$ > pids; while :; do sleep 0.05; done"
+    with stopping(start_job, lambda ctx: ctx.run(command, shell=True, timeout=2)):
+        wait_until_gone(started_pids())
+    assert outcome() == "failed"
+
+
 def test_lease_is_renewed_while_a_command_finishes(start_job):
     with stopping(start_job, shell(WAIT), lease=2) as scheduler:
         lease_end = scheduler.store.runs("work")[0].lease_end.timestamp()

@@ -89,6 +89,14 @@ def test_repeated_rerun_moves_on_from_a_slot_that_it_has_repaired():
     assert slots == [newer, newer, older]
 
 
+def test_empty_slot_is_refused_instead_of_rerunning_the_latest_failure():
+    store = MemoryStore()
+    failed_slot = add_run(store, "failed", ago_s=60)
+    with worker(store, {"job": lambda: None}), pytest.raises(ValueError, match="Cannot parse ''"):
+        store.rerun("job", "")
+    assert [run.slot for run in store.runs("job")] == [failed_slot]
+
+
 def test_rerun_refuses_unknown_and_unfinished_runs():
     store = MemoryStore()
     running = add_run(store, "running", ago_s=10)
