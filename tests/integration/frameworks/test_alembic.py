@@ -62,14 +62,28 @@ def operations(project):
     ("project", "setup"),
     [
         ("sqlite", f"{IMPORT}; Migrate(app, db); Jobs(app)"),
-        ("sqlite", f"Jobs(app); {IMPORT}; Migrate(app, db)"),
-        ("sqlite", f"{IMPORT}; app.app_context().push(); Jobs(app); Migrate(app, db)"),
-        ("sqlite", f"{IMPORT}; del app.config['LEASELIB_URL']; Jobs(app); Migrate(app, db)"),
-        ("sqlite", f"{IMPORT}; Migrate(app, db); Jobs()"),
-        ("sqlite", f"import leaselib; scheduler = leaselib.Scheduler(os.environ['STORE']); {IMPORT}; Migrate(app, db)"),
-        ("sqlite", f"import leaselib; {IMPORT}; Migrate(app, db)"),
-        ("postgres?schema=public&create=1", f"Jobs(); {IMPORT}; Migrate(app, db)"),
-        ("postgres", f"{IMPORT}; Jobs(app); Migrate(app, db, include_schemas=True)"),
+        pytest.param("sqlite", f"Jobs(app); {IMPORT}; Migrate(app, db)", marks=pytest.mark.release),
+        pytest.param(
+            "sqlite", f"{IMPORT}; app.app_context().push(); Jobs(app); Migrate(app, db)", marks=pytest.mark.release
+        ),
+        pytest.param(
+            "sqlite",
+            f"{IMPORT}; del app.config['LEASELIB_URL']; Jobs(app); Migrate(app, db)",
+            marks=pytest.mark.release,
+        ),
+        pytest.param("sqlite", f"{IMPORT}; Migrate(app, db); Jobs()", marks=pytest.mark.release),
+        pytest.param(
+            "sqlite",
+            f"import leaselib; scheduler = leaselib.Scheduler(os.environ['STORE']); {IMPORT}; Migrate(app, db)",
+            marks=pytest.mark.release,
+        ),
+        pytest.param("sqlite", f"import leaselib; {IMPORT}; Migrate(app, db)", marks=pytest.mark.release),
+        pytest.param(
+            "postgres?schema=public&create=1", f"Jobs(); {IMPORT}; Migrate(app, db)", marks=pytest.mark.release
+        ),
+        pytest.param(
+            "postgres", f"{IMPORT}; Jobs(app); Migrate(app, db, include_schemas=True)", marks=pytest.mark.release
+        ),
         ("postgres?schema=public&create=1", f"{IMPORT}; Jobs(app); Migrate(app, db)"),
     ],
     indirect=["project"],

@@ -92,8 +92,11 @@ def test_runserver_runs_jobs_only_in_the_serving_process(project):
     [
         "manage.py runserver --noreload {port}",
         "gunicorn --bind 127.0.0.1:{port} --workers 2 website.wsgi",
-        "uvicorn --port {port} website.asgi:application",
-        "uvicorn --port {port} --workers 2 --timeout-worker-healthcheck 30 website.asgi:application",
+        pytest.param("uvicorn --port {port} website.asgi:application", marks=pytest.mark.release),
+        pytest.param(
+            "uvicorn --port {port} --workers 2 --timeout-worker-healthcheck 30 website.asgi:application",
+            marks=pytest.mark.release,
+        ),
     ],
 )
 def test_known_server_runs_jobs_without_a_request(project, command):
@@ -727,11 +730,15 @@ def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
     ("settings", "message"),
     [
         ("LEASELIB = {'URL': None}", "no store URL"),
-        ("LEASELIB = {'DATABASE': '', 'NAMESPACE': 'shop', 'START': False}", "no store URL"),
-        ("LEASELIB = {'URL': 'sqlite:///'}", "has no path"),
-        ("DATABASES = {}", "LEASELIB['DATABASE']"),
-        ("DATABASES = {'default': {}}", "has no ENGINE"),
-        ("DATABASES['default']['NAME'] = ':memory:'", "plain file path"),
+        pytest.param(
+            "LEASELIB = {'DATABASE': '', 'NAMESPACE': 'shop', 'START': False}",
+            "no store URL",
+            marks=pytest.mark.release,
+        ),
+        pytest.param("LEASELIB = {'URL': 'sqlite:///'}", "has no path", marks=pytest.mark.release),
+        pytest.param("DATABASES = {}", "LEASELIB['DATABASE']", marks=pytest.mark.release),
+        pytest.param("DATABASES = {'default': {}}", "has no ENGINE", marks=pytest.mark.release),
+        pytest.param("DATABASES['default']['NAME'] = ':memory:'", "plain file path", marks=pytest.mark.release),
     ],
 )
 def test_only_processes_that_use_the_store_need_its_settings(project, settings, message):

@@ -27,6 +27,7 @@ from tests.support.sql_stores import (
     start_run,
     wait_for_increase,
 )
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -158,7 +159,7 @@ def test_clients_leave_no_session_state_behind_pgbouncer(server, store, effects,
                 )
 
 
-@pytest.mark.parametrize("cleanup", ["close", "garbage collection", "none"])
+@pytest.mark.parametrize("cleanup", release_except(["close", "garbage collection", "none"], "close"))
 def test_forked_child_does_not_disturb_the_parents_sessions(server, make_store, cleanup):
     """One of the parent's two connections is almost always in use at the moment of the fork."""
     application = uuid.uuid4().hex
