@@ -190,7 +190,7 @@ django.setup()
 from django_redis import get_redis_connection
 
 scheduler, outcomes = Scheduler("memory://", catch_up=0), queue.Queue()
-scheduler.every(days=300, name="waits")(lambda: get_redis_connection().blpop("reply", 30))
+scheduler.every(days=300, name="waits")(lambda: bool(get_redis_connection().blpop("reply", 30)))
 scheduler.every(days=300, name="ends")(lambda: get_redis_connection().ping())
 scheduler.on("success", outcomes.put)
 scheduler.on("failed", outcomes.put)
