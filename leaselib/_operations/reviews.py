@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import chain, islice
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from leaselib._model.missing import reviewing
 from leaselib._model.missing.review import Review
 from leaselib._model.records import JobState
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import Storage, send
 from leaselib.errors import StoreError
 
 T = TypeVar("T")
@@ -18,16 +18,18 @@ SEARCHED_RUNS = 1_000
 """How many of a job's recent runs an operator's command searches for reruns and failures."""
 
 
-def read_review(store: Storage, state: JobState, timeout: float) -> Review:
+def read_review(store: Storage, state: JobState, timeout: float, connection: Any = None) -> Review:
     """Return which of a job's slots need a rerun."""
-    return read_reviews(store, [state], SEARCHED_RUNS, timeout)[0]
+    return read_reviews(store, [state], SEARCHED_RUNS, timeout, connection)[0]
 
 
-def read_reviews(store: Storage, states: Sequence[JobState], searched_runs: int, timeout: float) -> list[Review]:
+def read_reviews(
+    store: Storage, states: Sequence[JobState], searched_runs: int, timeout: float, connection: Any = None
+) -> list[Review]:
     """Review several jobs in one batch. A malformed run is left out."""
     reads = [reviewing.reads(state, searched_runs) for state in states]
     requests = list(chain(*reads))
-    responses = map(unless_malformed, store.send_batch(requests, timeout) if requests else ())
+    responses = map(unless_malformed, send(store, requests, timeout, connection) if requests else ())
     reviews = []
     for state, own_reads in zip(states, reads, strict=True):
         own_responses = islice(responses, len(own_reads))

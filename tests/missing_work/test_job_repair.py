@@ -50,7 +50,7 @@ FULL_QUEUE = {key: request for slot_ms in FULL for key, request in queued(slot_m
 def test_older_flag_queues_the_slots_that_need_a_rerun(selected, state, minutes, cause):
     review = reviewing.review(state, HISTORY)
     repair = JobRepair(select_work(review, selected, Fleet([]), NOW))
-    change = repair.next_change(review.state, set(review.open_slots(NOW)), NOW, is_last=True)
+    change = repair.next_change(review.work(NOW), NOW, is_last=True)
     repair.on_stored()
     slots_ms = [minute * M for minute in minutes]
     assert (repair.added, repair.left_out(NOW)) == (len(slots_ms), [cause] if cause else [])

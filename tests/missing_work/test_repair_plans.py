@@ -5,11 +5,12 @@ import pytest
 from leaselib import At, Every
 from leaselib._model.fleet import Fleet
 from leaselib._model.missing import reviewing
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.rules.jobs import with_changes
 from leaselib._model.run_input import RunInput
 from leaselib._operations.repair import plan as planning
 from leaselib._operations.repair.engine import LONG_RUN_MS, PlannedRepair, queue_repair
-from leaselib._operations.repair.job_plan import lacks_older_failures, plan_job
+from leaselib._operations.repair.job_plan import plan_job
 from leaselib._operations.repair.job_repair import JobRepair
 from leaselib._operations.repair.progress import read_progress
 from leaselib._operations.repair.stopping import RepairStop
@@ -44,7 +45,7 @@ def add_lost_slot(records, name="job", **options):
 @pytest.mark.parametrize(("covers_missed", "lacks"), [(False, True), (True, False)])
 def test_forgotten_failures_do_not_matter_if_one_run_repairs_the_job(covers_missed, lacks):
     state = job(failures=[M], **registered(covers_missed=covers_missed))
-    assert lacks_older_failures(reviewing.review(state, [])) == lacks
+    assert reviewing.review(state, []).lacks_older_failures() == lacks
 
 
 @pytest.mark.parametrize(
@@ -66,9 +67,9 @@ def test_interrupted_call_cannot_still_run_on_an_instance_that_has_restarted(scr
 def test_repair_ends_when_its_job_is_removed():
     state = job(lost=[lost(3, 3)], **queued(3 * M))
     repair = JobRepair(plan_of(state))
-    repair.next_change(state, set(), NOW, is_last=False)
+    repair.next_change(MissingWork(state), NOW, is_last=False)
     assert not repair.is_finished
-    repair.next_change(with_changes(state, {"removed": NOW}), set(), NOW, is_last=False)
+    repair.next_change(MissingWork(with_changes(state, {"removed": NOW})), NOW, is_last=False)
     assert repair.is_finished
 
 
@@ -77,7 +78,7 @@ def test_closed_run_of_a_job_with_covers_missed_is_retried_only_if_it_was_the_re
     state = job(dead(rerun_of), lost=[lost(3, 3)], **registered(covers_missed=True))
     repair = JobRepair(plan_of(state))
     if rerun_of is not None:
-        repair.next_change(state, set(), NOW, is_last=False)  # This adopts the rerun.
+        repair.next_change(MissingWork(state), NOW, is_last=False)  # This adopts the rerun.
     repair.retry_closed_runs([dead(rerun_of, status="interrupted")])
     assert (repair.awaited_slots, repair.has_unqueued_slots) == ([], is_retried)
 
@@ -85,7 +86,7 @@ def test_closed_run_of_a_job_with_covers_missed_is_retried_only_if_it_was_the_re
 def test_unknown_slots_are_the_cause_even_if_the_known_ones_were_already_queued():
     state = job(lost=[[0, 9, "missed", 3, "Custom()"], lost(3, 3)], **queued(3 * M))
     repair = JobRepair(plan_of(state))
-    repair.next_change(state, set(), NOW, is_last=True)
+    repair.next_change(MissingWork(state), NOW, is_last=True)
     assert repair.left_out(NOW) == ["schedule"]
 
 
@@ -195,6 +196,6 @@ def test_rerun_that_leaves_the_queue_has_failed_unless_it_cannot_have_started(be
     state = with_changes(before, {"lost": [lost(3, 3)]})
     repair = JobRepair(plan_of(state))
     for _ in range(2):
-        repair.next_change(state, set(), NOW, is_last=False)
-    repair.next_change(job(*runs_after, lost=[lost(3, 3)]), set(), NOW, is_last=False)
+        repair.next_change(MissingWork(state), NOW, is_last=False)
+    repair.next_change(MissingWork(job(*runs_after, lost=[lost(3, 3)])), NOW, is_last=False)
     assert (repair.is_stopped, repair.failed) == (is_stopped, 0 if is_stopped else 1)

@@ -6,7 +6,6 @@ from leaselib import At, Cron, Every, StoreError
 from leaselib._config.options import job_options
 from leaselib._core import CodeJob
 from leaselib._model.metadata import MAX_LOST_ENTRIES
-from leaselib._model.missing import ranges
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.gaps import find_gaps
 from leaselib._monitoring.listing import JobListing
@@ -175,6 +174,15 @@ def test_each_slot_of_a_long_outage_stays_failed_and_is_repaired_once(site, kind
         site.world.advance(10_000)
     assert sorted(number for number in site.calls if number <= count) == slots
     assert (site.failed, site.lost) == ([], [])
+
+
+def test_dismissal_counts_an_old_failure_once_after_its_rerun_has_failed(site):
+    site.script = [FAILURE] * 6
+    site.start(history_size=2)
+    site.until(5.5)
+    site.rerun(1)
+    assert site.failed == [1, 2, 3, 4, 5]
+    assert Dismissing(site.store, actor="ann", reason="", timeout=10).dismiss_failures("job") == 5
 
 
 def test_old_failures_are_dismissed_as_failures_and_survive_an_export(site):
@@ -446,12 +454,14 @@ def test_one_off_is_the_same_without_the_fraction_of_its_second(site, outcome):
     assert len(site.calls) == len(before[0]) + 1
 
 
-def test_put_that_makes_a_job_a_one_off_names_the_failures_that_it_drops(site, caplog):
-    site.script = [FAILURE]
+@pytest.mark.parametrize("with_put_job", [True, False])
+def test_edit_that_makes_a_job_a_one_off_names_each_failed_slot_once(site, caplog, with_put_job):
+    site.script = [FAILURE, FAILURE]
     site.start("stored")
     site.until(1.5)
-    site.store.put_job("job", "send", At(site.slot(3)))
-    assert ranges.describe([], [to_ms(site.slot(1))]) in caplog.text
+    site.rerun(1)
+    site.change_schedule(At(site.slot(3)), with_put_job=with_put_job)
+    assert f"missing work: {format_iso(site.slot(1))} (failed). If" in caplog.text
 
 
 def test_one_off_in_code_runs_once_however_often_and_late_its_program_starts(site, caplog):
@@ -465,12 +475,14 @@ def test_one_off_in_code_runs_once_however_often_and_late_its_program_starts(sit
 
 
 def test_deploy_that_makes_a_job_a_one_off_names_its_failed_slots(site):
-    site.script = [FAILURE]
+    site.script = [FAILURE, FAILURE]
     site.start()
+    site.until(1.5)
+    site.rerun(1)
     site.until(2.5)
     site.instance.kill()
     instance = site.world.instance(name="new")
     instance.decide(lambda _: instance.coordinator.add_job(CodeJob("job", At(site.slot(100)), job_options({}))))
     site.until(5)
     [warning] = [text for text in instance.warnings if "now a one-off" in text]
-    assert format_iso(site.slot(1)) in warning
+    assert f"missing work: {format_iso(site.slot(1))} (failed). If" in warning

@@ -15,6 +15,7 @@ from leaselib._core.state.attempt import ActiveAttempt, AttemptState
 from leaselib._model import later_tries
 from leaselib._model.exception_text import Failure
 from leaselib._model.later_tries import Step
+from leaselib._model.missing import edits
 from leaselib._model.records import JobState, truncate_error
 from leaselib._model.requests import GetJobStates, UpdateJobMetadata
 from leaselib.errors import StoreError
@@ -104,4 +105,4 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
 
 def _clear_failed_flag(state: JobState) -> UpdateJobMetadata:
     """Return the update that clears the flag which the failed run sets. A job with a next try needs no attention."""
-    return UpdateJobMetadata.of(state.job, {"failed": None}, state.facts.expected("version", "due"))
+    return UpdateJobMetadata.of(state.job, edits.count_as_failed(False), state.facts.expected("version", "due"))

@@ -10,7 +10,7 @@ cleared, just as if 09:00 had succeeded at once.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from leaselib._model import rules
@@ -34,15 +34,6 @@ class _Failure(NamedTuple):
     @property
     def is_rerun(self) -> bool:
         return self.run_ms != self.original_ms
-
-
-def dismiss_failures(state: JobState, failures: Sequence[RunRecord], slots: set[int]) -> dict[str, object]:
-    """Return the changes that keep some failed or lost slots from being rerun as failures."""
-    if not slots:
-        return {}
-    runs = {run.slot_ms: run for run in failures}
-    # Failed extra runs go too, or the job would still count as failed.
-    return close_failures(state, runs, slots, extra_runs_before_ms=rules.MAX_TIME_MS)
 
 
 def close_failures(

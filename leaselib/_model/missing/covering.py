@@ -3,7 +3,7 @@
 | job | a success covers | see |
 | --- | --- | --- |
 | without `ctx` | all earlier slots, but only once a repair has requested its single call | `serves_single_call` |
-| with `covers_missed` | all earlier slots, unless it reruns an old one | `_cover_missed_slots` |
+| with `covers_missed` | all earlier slots, unless it reruns an old one | `times_under_covers_missed` |
 | one-off | its earlier tries, but not the slots from a time when it recurred | `_cover_earlier_tries` |
 | any other | nothing | |
 
@@ -14,7 +14,6 @@ All calls of a function without `ctx` are alike, so a repair requests one rerun 
 from __future__ import annotations
 
 from leaselib._model import later_tries, rules, run_requests
-from leaselib._model.metadata import SINGLE_CALL_ID_PREFIX
 from leaselib._model.missing import ranges
 from leaselib._model.missing.kinds import is_repaired_by_one_run
 from leaselib._model.records import IMPORT_RUNNER, JobState, RunRecord
@@ -30,27 +29,19 @@ def cover(state: JobState, run: RunRecord | None, *, covers_missed: bool) -> dic
     if serves_single_call(state, run):
         return cover_all_before(state, done_until_ms(run))
     if covers_missed:
-        return _cover_missed_slots(state, run)
+        covered = times_under_covers_missed(state, run)
+        return _drop_covered(state, covered, lost_times=covered)
     return _cover_earlier_tries(state, run)
 
 
 # Functions without `ctx`
 
 
-def single_call_slots(state: JobState) -> list[int]:
-    """Return the slot of each single call that is requested. Only its ID distinguishes it from other reruns."""
-    slots = []
-    for request_id, request in state.facts.run_requests.items():
-        if request_id.startswith(SINGLE_CALL_ID_PREFIX) and request.rerun_of_ms:
-            slots.append(request.rerun_of_ms)
-    return slots
-
-
 def serves_single_call(state: JobState, run: RunRecord) -> bool:
     """Return whether a run has done the work that a single call was requested for. Any later success does."""
     if run.status != "success":
         return False
-    return any(slot_ms < done_until_ms(run) for slot_ms in single_call_slots(state))
+    return any(slot_ms < done_until_ms(run) for slot_ms in run_requests.single_call_slots(state))
 
 
 def done_until_ms(success: RunRecord) -> int:
@@ -71,13 +62,6 @@ def cover_all_before(state: JobState, until_ms: int) -> dict[str, object]:
 
 
 # Jobs with `covers_missed`
-
-
-def _cover_missed_slots(state: JobState, success: RunRecord) -> dict[str, object]:
-    covered = times_under_covers_missed(state, success)
-    if not covered:
-        return {}
-    return _drop_covered(state, covered, lost_times=covered)
 
 
 def times_under_covers_missed(state: JobState, run: RunRecord | None) -> range:
@@ -117,7 +101,7 @@ def _times_of_earlier_tries(state: JobState, success: RunRecord) -> range:
 
 def _drop_covered(state: JobState, covered: range, lost_times: range) -> dict[str, object]:
     """Return the changes that drop the ranges within `lost_times`, and the reruns and failures within `covered`."""
-    changes = ranges.remove_within(state.facts, lost_times)
+    changes = ranges.keep(state.facts, [lost for lost in state.facts.missing_ranges if lost.last_ms not in lost_times])
     changes |= _drop_queued_reruns(with_changes(state, changes), covered)
     changes |= _drop_failures(state, covered)
     return changes

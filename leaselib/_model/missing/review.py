@@ -6,16 +6,11 @@ from itertools import islice
 from typing import NamedTuple
 
 from leaselib._model import later_tries, rules, run_requests
-from leaselib._model.metadata import (
-    CANCELLED,
-    MAX_SKIP_COUNT,
-)
-from leaselib._model.missing import ranges
-from leaselib._model.missing.failed_runs import (
-    counts_as_failed,
-    missed_last_slot_ms,
-)
+from leaselib._model.metadata import CANCELLED, MAX_SKIP_COUNT
+from leaselib._model.missing import ranges, texts
+from leaselib._model.missing.failed_runs import counts_as_failed, missed_last_slot_ms
 from leaselib._model.missing.kinds import is_one_off, is_repaired_by_one_run
+from leaselib._model.missing.work import MissingWork, Part
 from leaselib._model.records import JobState, RunRecord
 from leaselib._model.rules.jobs import with_changes
 from leaselib._model.slots import is_waiting_one_off, schedule_of
@@ -25,14 +20,7 @@ from leaselib.schedules import At
 class Review(NamedTuple):
     """A job with the effects of all its ended runs recorded.
 
-    A record lists missing work in two places: its latest failed runs, and its ranges of lost and older failed slots.
-    An *open slot* is one whose work is missing according to the failed runs.
-
-    | to | call |
-    | --- | --- |
-    | show a user the failed slots from both places | `failed_slots_to_show` |
-    | dismiss or rerun the latest failures | `open_slots` |
-    | go through the ranges too, and meet no slot twice | `open_slots_outside_ranges` |
+    An *open slot* is one whose work is missing according to the failed runs. `work` adds the ranges.
 
     Attributes:
         state: The job after `changes`.
@@ -47,6 +35,10 @@ class Review(NamedTuple):
     open_failures: list[RunRecord]
     changes: dict[str, object]
     done_until_ms: int = rules.MIN_TIME_MS
+
+    def work(self, now_ms: int, part: Part = "all") -> MissingWork:
+        """Return the job's missing slots: the open ones, and those in all or some of its ranges."""
+        return MissingWork(self.state, self.open_slots(now_ms), part)
 
     def open_slots(self, now_ms: int) -> list[int]:
         """Return the slots of the open failures, once each. The one that failed last comes last.
@@ -78,24 +70,21 @@ class Review(NamedTuple):
         unfinished = [run.original_ms for run in self.state.unfinished if not run.is_extra]
         return max([named_ms, *unfinished, *self.open_slots(now_ms)])
 
+    def slots_listed_only_by_runs(self, now_ms: int) -> set[int]:
+        """Return the missing slots that would be forgotten with their failed runs."""
+        return {run.original_ms for run in self.open_failures}.intersection(self.work(now_ms).failures)
+
     def failed_slots_to_show(self, now_ms: int) -> list[int]:
         """Return the failed slots that are neither being rerun nor lost, oldest first, up to `MAX_SKIP_COUNT`."""
-        have_run = {run.original_ms for run in self.open_failures}
-        slots = set()
-        for slot_ms in self.open_slots(now_ms):
-            if slot_ms in have_run and not ranges.contains(self.state, slot_ms):
-                slots.add(slot_ms)
         being_rerun = run_requests.slots_being_rerun(self.state, now_ms)
-        slots.update(islice(ranges.failed_slots(self.state), MAX_SKIP_COUNT + len(being_rerun)))
+        slots = self.slots_listed_only_by_runs(now_ms)
+        slots.update(islice(MissingWork(self.state, part="failed").slots(), MAX_SKIP_COUNT + len(being_rerun)))
         return sorted(slots - being_rerun)[-MAX_SKIP_COUNT:]
-
-    def open_slots_outside_ranges(self, now_ms: int) -> list[int]:
-        """Return the open slots that no range has, oldest first. A lost slot whose rerun failed is in both places."""
-        return sorted(slot_ms for slot_ms in self.open_slots(now_ms) if not ranges.contains(self.state, slot_ms))
 
     def describe_missing_work(self, now_ms: int) -> str:
         """Name the failed and lost slots for a warning. The text is empty if there are none."""
-        return ranges.describe(self.state.facts.missing_ranges, self.open_slots_outside_ranges(now_ms))
+        work = self.work(now_ms)
+        return texts.describe(work.ranges, work.failures)
 
     def cancelled_slots(self) -> set[int]:
         """Return the slots whose last try was cancelled. If they are listed, they are rerun only by name."""
@@ -108,15 +97,9 @@ class Review(NamedTuple):
         return slots
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:
-        """Return whether a slot needs a rerun."""
-        return self._is_missing(slot_ms, now_ms) or self._is_only_sign_of_failure(slot_ms, now_ms)
-
-    def _is_missing(self, slot_ms: int, now_ms: int) -> bool:
-        return ranges.contains(self.state, slot_ms) or slot_ms in self.open_slots(now_ms)
-
-    def _is_only_sign_of_failure(self, slot_ms: int, now_ms: int) -> bool:
-        """Return whether a slot makes the job count as failed while none is open, as a failed extra run does."""
-        return not self.open_slots(now_ms) and slot_ms == self.last_error_slot_ms()
+        """Return whether a slot is missing, or makes the job count as failed while none is open, as extra runs do."""
+        work = self.work(now_ms)
+        return slot_ms in work or (not work.open_slots and slot_ms == self.last_error_slot_ms())
 
     def latest_slot_ms(self, now_ms: int) -> int | None:
         """Return the latest slot that failed or was lost, and was not cancelled."""
@@ -130,6 +113,22 @@ class Review(NamedTuple):
         if is_one_off(self.state) and not self.failures[-1].was_cancelled:
             return None  # If its work is still missing, it is a failed slot. Otherwise a rerun would repeat the work.
         return self.failures[-1].original_ms
+
+    def last_tried_ms(self) -> int:
+        """Return the slot whose rerun failed last."""
+        for run in reversed(self.failures):
+            if run.rerun_of_ms is not None and not run.was_cancelled:
+                return run.rerun_of_ms
+        return rules.MIN_TIME_MS
+
+    def lacks_older_failures(self) -> bool:
+        """Return whether a job may have failed slots that its record no longer keeps.
+
+        Only a job that needs each slot moves its old failures to its list, and release 0.7 did not.
+        """
+        kept_count = len(self.state.facts.failure_slots)
+        is_incomplete = kept_count == rules.MAX_KEPT_FAILURES or len(self.failures) < kept_count
+        return is_incomplete and not is_repaired_by_one_run(self.state)
 
     def portable_state(self) -> JobState:
         """Return the job without the failures whose work is done. An export lacks the history that shows this."""

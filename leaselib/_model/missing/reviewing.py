@@ -10,15 +10,10 @@ from collections.abc import Iterable
 from typing import Any
 
 from leaselib._model import rules
-from leaselib._model.metadata import (
-    LAST_REQUEST_KEY,
-)
+from leaselib._model.metadata import LAST_REQUEST_KEY
 from leaselib._model.missing import successes
 from leaselib._model.missing.covering import done_until_ms
-from leaselib._model.missing.failed_runs import (
-    find_open_failures,
-    kept_failure_slots,
-)
+from leaselib._model.missing.failed_runs import find_open_failures, kept_failure_slots
 from leaselib._model.missing.kinds import is_one_off
 from leaselib._model.missing.known_runs import KnownRuns, RunsResponse
 from leaselib._model.missing.review import Review

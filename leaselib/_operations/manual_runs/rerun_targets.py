@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from leaselib._model.effective_options import read_options
 from leaselib._model.metadata import Pause
-from leaselib._model.missing import failed_runs, kinds, ranges
+from leaselib._model.missing import failed_runs, kinds
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.pauses import paused_periods
 from leaselib._model.records import JobState, RunRecord
 from leaselib._model.requests import GetRun, ListRuns
@@ -30,7 +31,7 @@ def find_success(store: Storage, state: JobState, slot_ms: int, timeout: float) 
 
 def is_past_slot(state: JobState, slot_ms: int, now_ms: int, handler_pause: Callable[[str], Pause | None]) -> bool:
     """Return whether a time is a lost slot, or any other slot of the job's schedule that is no longer due."""
-    if ranges.contains(state, slot_ms) or slot_ms == failed_runs.missed_last_slot_ms(state, now_ms):
+    if slot_ms in MissingWork(state) or slot_ms == failed_runs.missed_last_slot_ms(state, now_ms):
         return True
     schedule = schedule_of(state)
     if schedule is None or slot_ms > now_ms or not has_slot(schedule, slot_ms):

@@ -7,7 +7,8 @@ from functools import partial
 
 from leaselib._model import run_requests
 from leaselib._model.metadata import REPETITION_ID_PREFIX
-from leaselib._model.missing import kinds, ranges
+from leaselib._model.missing import kinds
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
 from leaselib._operations.manual_runs.caller_wait import CallerWait
@@ -86,7 +87,7 @@ class Reruns(StartingAction):
     def _check_is_missing(self, state: JobState, slot_ms: int) -> None:
         """Raise if a rerun of a named slot could do its work twice."""
         job = state.job
-        if not ranges.contains(state, slot_ms):
+        if slot_ms not in MissingWork(state):
             check_no_waiting_try(state)
         self._check_no_hung_call(job, slot_ms, advice="Restart its instance, and try again.")
         is_unfinished = any(run.original_ms == slot_ms for run in state.unfinished)  # It is listed only afterwards.
@@ -149,7 +150,7 @@ class Reruns(StartingAction):
     ) -> None:
         """Raise if the rerun would do work twice, unless the caller has asked for that."""
         self._check_no_other_rerun(state, slot_ms)
-        if not is_repetition and not ranges.contains(state, slot_ms):
+        if not is_repetition and slot_ms not in MissingWork(state):
             check_no_waiting_try(state)
         if must_be_missing and not self._is_missing(state, slot_ms):
             raise _just_rerun(state.job, slot_ms)

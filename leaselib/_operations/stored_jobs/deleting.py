@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from leaselib._model.missing import failed_runs, ranges, reviewing
+from leaselib._model.missing import failed_runs, reviewing, texts
 from leaselib._model.records import JobState
 from leaselib._model.rules.jobs import with_changes
 from leaselib._operations.reviews import SEARCHED_RUNS
@@ -53,5 +53,5 @@ class Deletion:
             if error.job is None or error.transient:
                 raise
             # One of its runs is malformed, so name all that the record lists.
-            return ranges.describe(state.facts.missing_ranges, state.facts.failure_slots)
+            return texts.describe(state.facts.missing_ranges, state.facts.failure_slots)
         return reviewing.review(state, runs).describe_missing_work(now_ms)

@@ -100,6 +100,8 @@ class Put:
             self.warnings = []
             return None
         change = self.plan_edit(state, now_ms)
+        if facts.is_stored and (warning := settler.describe_change_of_kind(state, self.schedule, now_ms)):
+            self.warnings.append(warning)
         if change is None or facts.due_ms is None:
             return change
         was_put_meanwhile = facts.version != self._first_facts.version

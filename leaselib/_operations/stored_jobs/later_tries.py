@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from leaselib._model import later_tries
+from leaselib._model.missing import edits
 from leaselib._model.missing.kinds import is_one_off
 from leaselib._model.records import JobState
 from leaselib._model.views import Run
@@ -28,7 +29,7 @@ def withdraw_next_tries(store: Storage, cancelled: Sequence[Run], timeout: float
         changes: dict[str, object] = {"version": new_version()}  # The store then refuses a try that is on its way.
         later = later_tries.waiting_try(state)
         if later is not None and (state.job, later.failed_ms) in runs:
-            changes |= later_tries.withdrawal(state, now_ms) | {"failed": True}
+            changes |= later_tries.withdrawal(state, now_ms) | edits.count_as_failed(True)
         return Change(changes, later_tries.try_guard(state))
 
     for job, outcome in update_jobs(store, {run.job: plan for run in cancelled}, timeout=timeout).items():

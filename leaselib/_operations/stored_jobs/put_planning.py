@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from leaselib._model import later_tries, registry, run_requests
+from leaselib._model import later_tries, registry
 from leaselib._model.decoding import DECODE_ERRORS
 from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX
-from leaselib._model.missing import ranges
-from leaselib._model.missing.one_off_warnings import describe_dropped_failures, describe_separated_tries
+from leaselib._model.missing import edits
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
 from leaselib._model.slots import JUST_BEGUN_MS, has_slot, read_schedule, schedule_of
@@ -18,16 +17,7 @@ from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
 SAME_TIME_MS = 1_000
 """Concurrent puts of a one-off are interchangeable if their times differ by at most this much."""
 _VERSION_LENGTH = 16
-_OUTCOME_KEYS = (
-    "failed",
-    "failures",
-    "lost",
-    "lost_at",
-    "done_until",
-    "skipped",
-    "changed",
-    registry.IMPORTED_SCHEDULE_KEY,
-)
+_OUTCOME_KEYS = (*edits.KEYS, "changed", registry.IMPORTED_SCHEDULE_KEY)
 """What a new job does not inherit from an earlier job of its name."""
 
 
@@ -92,10 +82,10 @@ def plan_put(
         # No recurring slot does the work of a failed one-off, so that work stays listed.
         takes_over_its_work = isinstance(schedule, At) or not facts.has_failed
         if not isinstance(schedule, At) and later_tries.waiting_try(state) is not None:
-            changes["failed"] = True  # Only the waiting try has kept the job from counting as failed.
+            changes |= edits.count_as_failed(True)  # Only the waiting try has kept the job from counting as failed.
         elif isinstance(previous, At) and takes_over_its_work:
-            changes |= _forget_one_off(state, previous.slot_ms, now_ms)
-            expected |= facts.expected(ranges.GUARD_KEY, LAST_REQUEST_KEY)
+            forgetting = edits.forget_one_off(state, previous.slot_ms, now_ms)
+            return Change(changes | forgetting.changes, expected | forgetting.expected)
     return Change(changes, expected)
 
 
@@ -111,24 +101,6 @@ def waits_for_almost_the_same_time(state: JobState, definition: StoredDefinition
     is_waiting = state.facts.due_ms == stored_time.slot_ms and not has_run
     is_close = abs(wanted_time.slot_ms - stored_time.slot_ms) <= SAME_TIME_MS
     return is_waiting and is_close and stored._replace(schedule=definition.schedule).is_same_as(definition)
-
-
-def _forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> dict[str, object]:
-    """Return the changes that keep a one-off from being rerun, because its new time would then run it twice.
-
-    Earlier slots stay listed. They are from a time when the job recurred.
-    """
-    facts = state.facts
-    changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))
-    if facts.due_ms is not None:
-        return changes  # It has been neither started nor lost.
-    earlier_losses = [lost for lost in facts.missing_ranges if lost.first_ms < slot_ms]
-    if earlier_losses != facts.missing_ranges:
-        changes |= ranges.replace_all(facts, earlier_losses)
-    earlier_failures = [failed_ms for failed_ms in facts.failure_slots if failed_ms < slot_ms]
-    if earlier_failures != facts.failure_slots:
-        changes["failures"] = earlier_failures or None
-    return changes
 
 
 def plan_delete(state: JobState, now_ms: int) -> Change | None:
@@ -154,10 +126,6 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
         )
         return [message]
     messages = schedule_warnings(schedule)
-    if old is not None and (warning := describe_dropped_failures(state, schedule)):
-        messages.append(warning)
-    if old is not None and (warning := describe_separated_tries(state, schedule)):
-        messages.append(warning)
     if isinstance(schedule, At) and _has_run_for(state, schedule.slot_ms):
         messages.append(
             f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "

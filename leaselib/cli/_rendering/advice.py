@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from leaselib._model.run_requests import slots_being_rerun
 from leaselib._model.slots import is_waiting_one_off
 from leaselib._monitoring.display import describe_failed_slots
-from leaselib._monitoring.failed_slots import MissingWork
+from leaselib._monitoring.failed_slots import MissingSummary
 from leaselib._monitoring.views import JobView
 from leaselib._operations.repair.job_plan import choose_rule
 from leaselib._operations.reviews import read_review
@@ -33,7 +33,7 @@ def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str 
 
 
 def print_failed_slots(
-    failed_slots: Mapping[str, JobView | MissingWork],
+    failed_slots: Mapping[str, JobView | MissingSummary],
     to_rerun: Collection[str],
     stored_jobs: Sequence[str] = (),
     handler: str | None = None,

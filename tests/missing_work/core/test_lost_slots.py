@@ -5,7 +5,7 @@ import pytest
 from leaselib import At, Every
 from leaselib._config.options import job_options
 from leaselib._model.metadata import QUEUED_DEADLINE_MS
-from leaselib._model.missing.ranges import oldest_first
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import HEARTBEAT_MS, MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS, without_catch_up
@@ -445,7 +445,9 @@ def test_pause_covers_no_slot_that_was_waiting_for_a_worker(kind, target, max_la
     world.advance(11_000)
     world.store.resume(target)
     world.advance(25_000)
-    assert sorted(oldest_first(state_of(world.store, "job"))) == [START_MS + 6_000 * number for number in (1, 2, 3, 4)]
+    assert sorted(MissingWork(state_of(world.store, "job")).slots()) == [
+        START_MS + 6_000 * number for number in (1, 2, 3, 4)
+    ]
     assert sum(count for _, reason, count in skips(a) if reason == "paused") == 2
 
 

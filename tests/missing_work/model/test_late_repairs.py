@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
-from leaselib._model.missing import covering, ranges, successes
+from leaselib._model.missing import covering, edits, successes
 from leaselib._model.records import CANCELLED_PREFIX, IMPORT_RUNNER
 from tests.missing_work.model.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 from tests.support.job_states import NOW, M, job, lost, queued, run
@@ -105,7 +105,7 @@ def test_late_success_withdraws_only_the_rerun_of_its_slot():
 
 
 def test_update_expects_the_time_of_the_lost_list_in_place_of_the_list():
-    assert ranges.guard(job(lost=[lost(1, 1)], lost_at=M), {"lost": None, "lost_at": None}) == {"lost_at": M}
+    assert edits.guarded(job(lost=[lost(1, 1)], lost_at=M), {"lost": None, "lost_at": None}).expected == {"lost_at": M}
 
 
 def test_single_call_that_names_no_slot_covers_nothing():

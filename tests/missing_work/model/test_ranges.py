@@ -6,15 +6,10 @@ from hypothesis import strategies as st
 
 from leaselib import Every
 from leaselib._model.metadata import MAX_LOST_ENTRIES, MissingRange
-from leaselib._model.missing.ranges import (
-    add,
-    contains,
-    describe_dropped,
-    has_unknown_slots,
-    oldest_first,
-    remove,
-    remove_within,
-)
+from leaselib._model.missing.covering import cover_all_before
+from leaselib._model.missing.ranges import add, contains, remove
+from leaselib._model.missing.texts import describe_dropped
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.records import JobState
 from leaselib._model.registry import StoredDefinition
 
@@ -33,7 +28,7 @@ def test_removing_slots_leaves_exactly_the_others(rerun_ms):
     changes = remove(job("every 1 min", [[SLOTS_MS[0], SLOTS_MS[-1], "busy", 10]]), rerun_ms)
     after = job("every 1 min", changes["lost"])
     remaining_ms = [slot_ms for slot_ms in SLOTS_MS if slot_ms not in rerun_ms]
-    assert list(oldest_first(after)) == remaining_ms
+    assert list(MissingWork(after).slots()) == remaining_ms
     assert [slot_ms for slot_ms in range(0, 720_000, 30_000) if contains(after, slot_ms)] == remaining_ms
     assert sum(lost.slot_count for lost in after.facts.missing_ranges) == len(remaining_ms)
     assert (changes["lost_at"] is None) == (not remaining_ms)
@@ -44,8 +39,8 @@ def test_range_whose_inner_slots_are_unknown_is_kept_whole(schedule):
     gap = [SLOTS_MS[0], SLOTS_MS[-1], "busy", 10]
     lost = [gap, [660_000, 720_000, "busy", 2]]
     state = job(schedule, lost) if schedule else JobState("sync", metadata={"lost": lost})
-    assert has_unknown_slots(state)
-    assert list(oldest_first(state)) == [660_000, 720_000]
+    assert MissingWork(state).has_unknown_slots
+    assert list(MissingWork(state).slots()) == [660_000, 720_000]
     assert [slot_ms for slot_ms in SLOTS_MS if contains(state, slot_ms)] == [SLOTS_MS[0], SLOTS_MS[-1]]
     assert remove(state, [SLOTS_MS[-1], 660_000, 720_000]) == {"lost": [gap], "lost_at": 1}
 
@@ -66,7 +61,7 @@ def test_only_adjacent_ranges_of_one_schedule_and_reason_are_joined(earlier, ent
     changes, dropped = add(before.facts, [MissingRange(300_000, 360_000, "busy", 2, "every 1 min")], Every(60), 400_000)
     after = job("every 1 min", changes["lost"])
     assert (len(after.facts.missing_ranges), dropped, changes["lost_at"]) == (entries, [], 400_000)
-    assert list(oldest_first(after)) == [*oldest_first(before), 300_000, 360_000]
+    assert list(MissingWork(after).slots()) == [*MissingWork(before).slots(), 300_000, 360_000]
     assert sum(lost.slot_count for lost in after.facts.missing_ranges) == earlier[3] + 2
 
 
@@ -82,18 +77,18 @@ def test_new_range_pushes_at_most_one_off_a_full_list(listed):
 def test_list_can_be_read_and_cut_from_any_time(time_ms):
     ranges = [[60_000, 300_000, "busy", 5], [360_000, 420_000, "late", 2, "Custom()"], [480_000, 600_000, "busy", 3]]
     state = job("every 1 min", ranges)
-    assert list(oldest_first(state, time_ms)) == [slot_ms for slot_ms in SLOTS_MS if slot_ms > time_ms]
-    remaining = remove_within(state.facts, range(time_ms)).get("lost", ranges) or []
+    assert list(MissingWork(state).slots(time_ms)) == [slot_ms for slot_ms in SLOTS_MS if slot_ms > time_ms]
+    remaining = cover_all_before(state, time_ms).get("lost", ranges) or []
     assert remaining == [entry for entry in ranges if entry[1] >= time_ms]
 
 
 def test_slot_in_the_ranges_of_two_schedules_is_yielded_once():
     state = job("every 1 min", [[120_000, 240_000, "busy", 2, "every 2 min"], [60_000, 180_000, "busy", 3]])
-    assert list(oldest_first(state)) == SLOTS_MS[:4]
+    assert list(MissingWork(state).slots()) == SLOTS_MS[:4]
 
 
 def test_cut_that_removes_nothing_writes_nothing():
-    assert remove_within(job("every 1 min", [[60_000, 60_000, "busy", 1]]).facts, range(60_000)) == {}
+    assert cover_all_before(job("every 1 min", [[60_000, 60_000, "busy", 1]]), 60_000) == {}
 
 
 def test_warning_names_the_ends_of_the_dropped_ranges():
@@ -103,7 +98,7 @@ def test_warning_names_the_ends_of_the_dropped_ranges():
 
 
 def test_range_follows_a_schedule_only_if_both_ends_are_its_slots():
-    assert has_unknown_slots(job("every 2 min", [[120_000, 300_000, "busy", 4]]))
+    assert MissingWork(job("every 2 min", [[120_000, 300_000, "busy", 4]])).has_unknown_slots
 
 
 def test_other_end_of_a_pair_keeps_its_reason():

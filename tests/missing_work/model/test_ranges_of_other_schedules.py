@@ -5,6 +5,7 @@ import pytest
 from leaselib import Every
 from leaselib._model.metadata import MissingRange
 from leaselib._model.missing import ranges
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.slots import next_slot_ms
 from tests.support.job_states import NOW, ONE_OFF, M, job, lost
 
@@ -36,8 +37,8 @@ def test_slots_of_a_custom_schedule_are_not_joined():
 def test_inner_slots_are_known_only_from_a_schedule_that_fits(entry, text, is_removable, has_unknown):
     state = job(text=text, lost=[entry])
     assert list(ranges.removable_ends(state)) == ([3 * M] if is_removable else [])
-    assert ranges.has_unknown_slots(state) == has_unknown
-    assert ranges.count_known(state) == (0 if has_unknown else entry[3])
+    assert MissingWork(state).has_unknown_slots == has_unknown
+    assert MissingWork(state).known_count == (0 if has_unknown else entry[3])
 
 
 def test_removal_uses_the_schedule_of_the_range_and_changes_the_guard():
@@ -51,7 +52,7 @@ def test_time_between_two_slots_is_not_lost():
 
 def test_only_slot_of_a_schedule_is_listed_and_removed():
     state = job(text=ONE_OFF.describe(), lost=[lost(8, 8)])
-    assert list(ranges.oldest_first(state)) == [8 * M]
+    assert list(MissingWork(state).slots()) == [8 * M]
     assert ranges.remove(state, [8 * M]) == {"lost": None, "lost_at": None}
 
 

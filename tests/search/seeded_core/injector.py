@@ -7,7 +7,7 @@ from itertools import takewhile
 
 from leaselib._model.entries import ActionRecord, EntryKind
 from leaselib._model.metadata import REQUEST_KEY_PREFIX, RunRequest
-from leaselib._model.missing.ranges import oldest_first
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.schedules import Every
@@ -126,7 +126,7 @@ class FaultInjector:
         yield
         state = cluster.store.job_states([job], 1, 1)[job]
         if due_ms is not None and state.facts.due_ms not in (None, due_ms):
-            listed_ms = takewhile(lambda slot_ms: slot_ms < state.facts.due_ms, oldest_first(state, due_ms - 1))
+            listed_ms = takewhile(lambda slot_ms: slot_ms < state.facts.due_ms, MissingWork(state).slots(due_ms - 1))
             cluster.listed_by_operator.update((job, slot_ms) for slot_ms in listed_ms)
 
     def _perform_action(self, action):

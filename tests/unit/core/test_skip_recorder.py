@@ -4,7 +4,7 @@ import pytest
 
 from leaselib import Every
 from leaselib._core import InstanceState, Timing, WorkerCapacity
-from leaselib._model.missing.ranges import NEEDS_NO_RERUN
+from leaselib._model.missing.texts import NEEDS_NO_RERUN
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec

@@ -7,12 +7,13 @@ import pytest
 from leaselib import At, Every, MemoryStore, StoreError, overview
 from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import MAX_SKIP_COUNT
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.requests import GetRun, ListRuns
 from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._monitoring import conditions, handlers, listing, review_cache
 from leaselib._monitoring.definitions import define
 from leaselib._monitoring.display import format_failed_count, last_progress
-from leaselib._monitoring.failed_slots import MissingWork, find_failed_slots, read_names_needing_rerun
+from leaselib._monitoring.failed_slots import MissingSummary, find_failed_slots, read_names_needing_rerun
 from leaselib._monitoring.failures import UNKNOWN, JobFailure, read_failure
 from leaselib._monitoring.history import read_history, runs_at
 from leaselib._monitoring.listing import JobCount, JobListing
@@ -27,6 +28,10 @@ from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, registe
 from tests.support.scripted_records import malformed, outage
 
 CUSTOM = "Custom()"
+
+
+def plan_of(state, rule, open_slots, **fields):
+    return JobPlan(state, rule, MissingWork(state, open_slots), **fields)
 
 
 def in_code(*runs, text=CUSTOM, **metadata):
@@ -78,7 +83,7 @@ def test_last_progress_is_shown_unless_its_numbers_are_out_of_range(done, total,
 def test_failed_slots_of_a_job_that_a_deploy_has_dropped_are_not_shown(scripted):
     scripted.register("job")
     _, slot, _ = scripted.run("job", "failed")
-    assert find_failed_slots(listing_of(scripted)) == {"job": MissingWork((slot,), needs_rerun=True)}
+    assert find_failed_slots(listing_of(scripted)) == {"job": MissingSummary((slot,), needs_rerun=True)}
     assert read_names_needing_rerun(listing_of(scripted), ["job"]) == {"job"}
     scripted.set_time(0, 10)
     scripted.stop("a")
@@ -169,10 +174,10 @@ def test_search_leaves_out_the_candidates_that_do_not_pass_the_filter(scripted):
 @pytest.mark.parametrize(
     ("plan", "calls", "missing", "period_length"),
     [
-        (JobPlan(job(lost=[lost(1, MAX_SKIP_COUNT)]), "each-slot", []), "1,000+", "1,000+ lost", 2),
-        (JobPlan(job(lost=[lost(1, MAX_SKIP_COUNT, "failed")]), "each-slot", []), "1,000+", "1,000+ failed", 2),
-        (JobPlan(job(), "each-slot", [M], lacks_older_failures=True), "1", "1+ failed", 1),
-        (JobPlan(job(), "not-missing", []), "0", "-", 0),
+        (plan_of(job(lost=[lost(1, MAX_SKIP_COUNT)]), "each-slot", []), "1,000+", "1,000+ lost", 2),
+        (plan_of(job(lost=[lost(1, MAX_SKIP_COUNT, "failed")]), "each-slot", []), "1,000+", "1,000+ failed", 2),
+        (plan_of(job(), "each-slot", [M], lacks_older_failures=True), "1", "1+ failed", 1),
+        (plan_of(job(), "not-missing", []), "0", "-", 0),
     ],
 )
 def test_row_of_a_plan_marks_the_numbers_that_are_lower_bounds(plan, calls, missing, period_length):

@@ -6,10 +6,9 @@ from contextlib import closing
 import pytest
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, SQLiteStore
-from leaselib._model.missing import reviewing
+from leaselib._model.missing import edits, reviewing
 from leaselib._operations import action
 from leaselib._operations.bulk import BulkActions
-from leaselib._operations.dismissing import plan_dismissal
 from leaselib._operations.schedule_input import parse_schedule_input
 from leaselib._operations.selection import Selection, hidden_jobs
 from tests.support.job_records import HOUR, START
@@ -71,7 +70,8 @@ def test_purge_does_not_name_a_lost_slot_that_stays_listed(scripted, caplog):
 @pytest.mark.parametrize(("ranges", "kept"), [(None, None), ([lost(1, 1)], [9 * M])])
 def test_dismissal_keeps_a_cancelled_rerun_only_while_its_slot_is_listed(ranges, kept):
     state = job(run(9 * M, "failed", M, error="cancelled by ann"), failed=True, failures=[9 * M], lost=ranges)
-    assert plan_dismissal(state, reviewing.review(state, []), "failures", NOW).change.changes["failures"] == kept
+    change, _ = edits.dismiss(state, reviewing.review(state, []), "failures", NOW)
+    assert change.changes["failures"] == kept
 
 
 def test_preview_of_a_schedule_that_has_ended_has_no_runs(scripted):

@@ -69,7 +69,7 @@ def repaired_slot_stays_listed(original, state):
     return []
 
 
-@wrapper("_operations.dismissing:plan_dismissal", Workday("S43", first=14))
+@wrapper("_model.missing.edits:dismiss", Workday("S43", first=14))
 def dismissal_of_one_slot_takes_all(original, state, review, target, now_ms):
     return original(state, review, "lost", now_ms)
 
@@ -86,7 +86,7 @@ def retention_deletes_missing_work(original, *args):
 
 edit(
     "warning_does_not_name_the_dropped_slots",
-    "_model.missing.ranges:describe_dropped",
+    "_model.missing.texts:describe_dropped",
     "{describe(dropped)}",
     "some",
     Workday("S45", first=3_019),

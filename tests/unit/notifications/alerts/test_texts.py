@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import Event
 from leaselib._model.exception_text import capture_failure
-from leaselib._model.missing.ranges import NEEDS_NO_RERUN
+from leaselib._model.missing.texts import NEEDS_NO_RERUN
 from leaselib._model.records import IMPORT_RUNNER
 from leaselib._notifications.alerts.texts import Incident, build_alert
 from tests.support.job_records import START

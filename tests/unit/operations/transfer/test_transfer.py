@@ -9,7 +9,7 @@ import pytest
 from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model import run_requests
 from leaselib._model.metadata import MAX_LOST_ENTRIES
-from leaselib._model.missing.ranges import oldest_first
+from leaselib._model.missing.work import MissingWork
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
 from leaselib._operations.bulk import BulkActions
@@ -281,7 +281,7 @@ def test_switch_changes_neither_the_lost_slots_nor_the_runs(change):
             world.store.resume("job")
         b = world.instance(spec(every=30 if change == "deploy" else 60), name="b")
         world.advance(90_000)
-        return set(oldest_first(state_of(world.store, "job"))), [event.slot_ms for event in b.events("start")]
+        return set(MissingWork(state_of(world.store, "job")).slots()), [event.slot_ms for event in b.events("start")]
 
     lost, started = day(switches=True)
     assert len(lost) >= 5
@@ -298,7 +298,7 @@ def test_rerun_that_is_superseded_after_the_switch_is_lost_again():
     assert load(world.store, text, force=True).imported == 0
     world.instance(name="b").add_handler()
     world.advance(20_000)
-    assert list(oldest_first(state_of(world.store, "job"))) == [SLOT_MS]
+    assert list(MissingWork(state_of(world.store, "job")).slots()) == [SLOT_MS]
 
 
 @pytest.fixture
@@ -321,7 +321,7 @@ def test_lost_slots_move_although_their_range_has_been_split_many_times(old, new
     old.put_job("sync", "sync", Every(hours=1))
     clock.advance((2 * MAX_LOST_ENTRIES + 10) * 3600)
     old.pause("sync")
-    for slot_ms in list(oldest_first(state_of(old, "sync")))[::2]:
+    for slot_ms in list(MissingWork(state_of(old, "sync")).slots())[::2]:
         old.dismiss("sync", from_ms(slot_ms))
     lost = state_of(old, "sync").facts.missing_ranges
     assert len(lost) > MAX_LOST_ENTRIES

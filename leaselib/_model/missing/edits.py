@@ -1,0 +1,137 @@
+"""The changes to a job's missing work that neither the end of a run nor a skipped slot causes. They do no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal
+
+from leaselib._model import rules, run_requests
+from leaselib._model.metadata import LAST_REQUEST_KEY, LastSkip, MissingRange
+from leaselib._model.missing import closing, covering, failed_runs, ranges
+from leaselib._model.missing.review import Review
+from leaselib._model.missing.work import MissingWork
+from leaselib._model.records import JobState
+from leaselib._model.requests import Change
+from leaselib._model.rules.jobs import with_changes
+from leaselib._model.slots import is_waiting_one_off
+
+KEYS = ("failed", "failures", "lost", "lost_at", "done_until", "skipped")
+"""The metadata keys that hold missing work, besides the run requests."""
+Target = int | Literal["lost", "failures"]
+"""What to dismiss: one slot, all lost slots or all failed slots."""
+
+
+def guarded(state: JobState, changes: dict[str, object]) -> Change:
+    """Return an update that fails if a key which it writes has changed. `ranges.GUARD_KEY` stands for the ranges."""
+    return Change(changes, state.facts.expected(*(key for key in changes if key != "lost")))
+
+
+def dismiss(state: JobState, review: Review, target: Target, now_ms: int) -> tuple[Change | None, int]:
+    """Return the change that dismisses slots, which is None if there are none, and their number."""
+    facts, open_slots = state.facts, set(review.open_slots(now_ms))
+    count = 1
+    if target == "failures":
+        changes = ranges.keep(facts, facts.lost_ranges)
+        if open_slots or facts.has_failed:
+            changes |= _clear_failures(with_changes(state, changes), review)
+        count = max(1, MissingWork(state, open_slots, "failed").failed_count)  # An extra run can fail a job too.
+    elif target == "lost":
+        lost = MissingWork(state, part="lost")
+        changes = _with_failures(lost, ranges.keep(facts, facts.failed_ranges), state, review, open_slots)
+        count = lost.lost_count
+    else:
+        # The time of a failed rerun stands for its original slot.
+        slot_ms = next((run.original_ms for run in review.failures if run.slot_ms == target), target)
+        if review.is_try(slot_ms):
+            changes = _dismiss_one_off(state, review, review.last_try_ms(slot_ms, now_ms))
+        else:
+            changes = _with_failures({slot_ms}, ranges.remove(state, [slot_ms]), state, review, open_slots)
+    if all(state.metadata.get(key) == value for key, value in changes.items()):
+        return None, 0
+    return Change(changes, facts.expected(ranges.GUARD_KEY, "failures")), count
+
+
+def _dismiss_one_off(state: JobState, review: Review, last_try_ms: int) -> dict[str, object]:
+    """Dismiss all tries of a one-off, once the last one has failed or was lost."""
+    if is_waiting_one_off(state) or any(not run.was_requested for run in state.unfinished):
+        return {}  # No dismissal stops a try.
+    changes = ranges.remove(state, [last_try_ms])
+    if changes or state.facts.has_failed:  # Otherwise a try has succeeded, and the failed ones only keep their errors.
+        changes |= _clear_failures(with_changes(state, changes), review)
+    return changes
+
+
+def _with_failures(
+    slots: set[int] | MissingWork, changes: dict[str, object], state: JobState, review: Review, open_slots: set[int]
+) -> dict[str, object]:
+    """Also drop the failed runs of dismissed slots. A lost slot whose rerun has failed would otherwise come back."""
+    if open_slots and all(slot_ms in slots for slot_ms in open_slots):
+        # None stays open. Drop all failures, or earlier tries of the same work would take their place.
+        return changes | _clear_failures(with_changes(state, changes), review)
+    failed_slots = open_slots | {run.original_ms for run in review.failures}
+    return changes | _close_failures(state, review, {slot_ms for slot_ms in failed_slots if slot_ms in slots})
+
+
+def _close_failures(state: JobState, review: Review, slots: set[int]) -> dict[str, object]:
+    """Drop the failed runs of some slots. Failed extra runs go too, or the job would still count as failed."""
+    runs = {run.slot_ms: run for run in review.failures}
+    return closing.close_failures(state, runs, slots, extra_runs_before_ms=rules.MAX_TIME_MS) if slots else {}
+
+
+def _clear_failures(state: JobState, review: Review) -> dict[str, object]:
+    """Drop a job's failures. The cancelled rerun of a slot that stays listed remains, so that repairs leave it out."""
+    held_slots = {slot_ms for slot_ms in review.cancelled_slots() if ranges.contains(state, slot_ms)}
+    kept_runs = [run.slot_ms for run in review.failures if run.was_cancelled and run.rerun_of_ms in held_slots]
+    return {"failures": kept_runs or None, "failed": None}
+
+
+def dismiss_until_success(state: JobState, review: Review) -> dict[str, object]:
+    """Dismiss the slots before the last success of a function without `ctx`, even if a rerun has failed since."""
+    until_ms = review.done_until_ms
+    changes = _close_failures(state, review, {run.original_ms for run in review.failures if run.original_ms < until_ms})
+    return changes | covering.cover_all_before(with_changes(state, changes), until_ms)
+
+
+def forget_old_failures(state: JobState, _now_ms: int) -> Change | None:
+    """Take the failed slots whose runs have left the history off the list, as a purge does."""
+    changes = ranges.keep(state.facts, state.facts.lost_ranges)
+    return guarded(state, changes) if changes else None
+
+
+def forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> Change:
+    """Keep a one-off from being rerun, because its new time would then run it twice.
+
+    Earlier slots stay listed. They are from a time when the job recurred.
+    """
+    facts = state.facts
+    changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))
+    if facts.due_ms is None:  # Otherwise it has been neither started nor lost.
+        changes |= ranges.keep(facts, [lost for lost in facts.missing_ranges if lost.first_ms < slot_ms])
+        earlier_failures = [failed_ms for failed_ms in facts.failure_slots if failed_ms < slot_ms]
+        if earlier_failures != facts.failure_slots:
+            changes["failures"] = earlier_failures or None
+    return Change(changes, facts.expected(ranges.GUARD_KEY, LAST_REQUEST_KEY))
+
+
+def count_as_failed(is_failed: bool) -> dict[str, object]:
+    """Set whether a job counts as failed. One that is waiting for a later try does not."""
+    return {"failed": is_failed or None}
+
+
+def record_failure_of_old_release(state: JobState) -> dict[str, object]:
+    """List the newest run if it failed under a release that did not record outcomes."""
+    if not failed_runs.has_unrecorded_failure(state):
+        return {}
+    return {"failed": True, "failures": failed_runs.kept_failure_slots(state)}
+
+
+def restore(
+    failures: list[int], entries: Sequence[MissingRange], skip: LastSkip | None, done_until_ms: int | None
+) -> dict[str, object]:
+    """Give an imported job the missing work that it had in the old store."""
+    changes: dict[str, object] = {"failures": failures[-rules.MAX_KEPT_FAILURES :] or None, "done_until": done_until_ms}
+    if skip is not None:
+        changes["skipped"] = list(skip)
+    if entries:
+        changes.update(lost=[entry.to_json() for entry in entries], lost_at=entries[-1].last_ms)
+    return changes

@@ -1,0 +1,63 @@
+"""How warnings and events name missing work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from leaselib._model.metadata import FAILED, MAX_LOST_ENTRIES, MissingRange
+from leaselib._model.records import JobState
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_iso
+from leaselib._util.suggestions import suggest_command
+
+NEEDS_NO_RERUN = "The job's next success does this work, so it needs no rerun."
+"""The explanation in the `skip` event when a job with `covers_missed` loses slots."""
+NOT_A_SLOT = "No thread was free for this manual run. Request it again."
+"""The explanation in the `skip` event of a refused `run_now()`, which adds nothing to the list."""
+
+
+def describe(ranges: Iterable[MissingRange], failed_slots: Iterable[int] = ()) -> str:
+    """Name slots in a warning, with times that `leaselib rerun` accepts."""
+    spans = [(lost.first_ms, lost.last_ms, lost.kind) for lost in ranges]
+    spans += [(slot_ms, slot_ms, FAILED) for slot_ms in failed_slots]
+    texts = []
+    for first_ms, last_ms, kind in sorted(spans):
+        times = format_iso(from_ms(first_ms))
+        if last_ms != first_ms:
+            times += f" to {format_iso(from_ms(last_ms))}"
+        texts.append(f"{times} ({kind})")
+    return ", ".join(texts)
+
+
+def describe_dropped(dropped: Sequence[MissingRange]) -> str:
+    """Return the warning about the ranges that were pushed off a job's list."""
+    return (
+        f"Its list of missing work keeps {MAX_LOST_ENTRIES} ranges, so these slots were dropped: {describe(dropped)}. "
+        "You can still rerun each of them by its time. Rerun or dismiss the others to make room."
+    )
+
+
+def describe_change_to_one_off(job: str, failed_slots: Sequence[int]) -> str | None:
+    """Return a warning if a job that was recurring has failed slots. They now count only as its earlier tries."""
+    if not failed_slots:
+        return None
+    example = suggest_command("rerun", job, format_iso(from_ms(failed_slots[0])))
+    return (
+        f"It is now a one-off, so these slots may be dropped from its missing work: {describe([], failed_slots)}. If "
+        f"you need their work, rerun each after the one-off has run, as in {example}."
+    )
+
+
+def describe_change_to_recurring(state: JobState) -> str | None:
+    """Return a warning if a job that was a one-off has earlier failures. Each now counts as a slot.
+
+    The record does not show whether they were its tries, or are from a time when it recurred. So none is dropped.
+    """
+    facts = state.facts
+    earlier_failures = facts.failure_slots[:-1] if facts.has_failed else facts.failure_slots
+    if not earlier_failures:
+        return None
+    return (
+        "It is no longer a one-off, so each of its failed tries now counts as missing work. Check the plan before a "
+        "repair, and dismiss the tries that would repeat work."
+    )

@@ -1,0 +1,80 @@
+"""The slots that a job is missing, as one set. Add a question about them here, so that no caller combines lists."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import Literal
+
+from leaselib._model.metadata import MAX_SKIP_COUNT
+from leaselib._model.missing import ranges
+from leaselib._model.records import JobState
+from leaselib._model.rules import MIN_TIME_MS
+
+Part = Literal["all", "lost", "failed", "none"]
+"""Which of a job's ranges to include."""
+
+
+class MissingWork:
+    """Slots that need a rerun. Each appears once, although a slot in a range is open too if its rerun has failed.
+
+    `Review.work` gives all of them. `MissingWork(state)` needs no runs, and so has only the ranges.
+
+    Attributes:
+        open_slots: The result of `Review.open_slots`.
+        ranges: The ranges of lost slots and of old failures.
+        failures: The open slots that are in none of those ranges, oldest first.
+    """
+
+    def __init__(self, state: JobState, open_slots: Iterable[int] = (), part: Part = "all") -> None:
+        self.state = state
+        self.open_slots = set(open_slots)
+        self._spans = [span for span in ranges.spans_of(state) if part in ("all", span.entry.kind)]
+        self.ranges = [span.entry for span in self._spans]
+        self.failures = sorted(slot_ms for slot_ms in self.open_slots if not self._is_in_range(slot_ms))
+
+    def __bool__(self) -> bool:
+        return bool(self.failures or self.ranges)
+
+    def __contains__(self, slot_ms: int) -> bool:
+        return slot_ms in self.open_slots or self._is_in_range(slot_ms)
+
+    def _is_in_range(self, slot_ms: int) -> bool:
+        return any(span.has(slot_ms) for span in self._spans)
+
+    def slots(self, after_ms: int = MIN_TIME_MS) -> Iterator[int]:
+        """Yield each slot after a time, oldest first. Leave out each range whose inner slots are unknown."""
+        failures = [slot_ms for slot_ms in self.failures if slot_ms > after_ms]
+        spans = [span.slots(after_ms) for span in self._spans if span.entry.last_ms > after_ms]
+        return (slot_ms for slot_ms, _ in groupby(heapq.merge(failures, *spans)))  # Ranges can overlap.
+
+    @property
+    def known_count(self) -> int:
+        """The number of `slots`. Like all counts, it stops at `MAX_SKIP_COUNT` for each range."""
+        return len(self.failures) + sum(span.entry.slot_count for span in self._spans if span.has_known_slots)
+
+    @property
+    def failed_count(self) -> int:
+        """The number of slots that have run without success."""
+        return len(self.failures) + sum(entry.slot_count for entry in self.ranges if entry.has_run)
+
+    @property
+    def lost_count(self) -> int:
+        """The number of slots that never started in time, even if a rerun has failed since."""
+        return sum(entry.slot_count for entry in self.ranges if not entry.has_run)
+
+    @property
+    def capped_kinds(self) -> set[str]:
+        """Has `lost` or `failed` if that count is only a lower bound."""
+        return {entry.kind for entry in self.ranges if entry.slot_count >= MAX_SKIP_COUNT}
+
+    @property
+    def has_unknown_slots(self) -> bool:
+        """Whether `slots` leaves out a range, because its schedule is unknown or custom."""
+        return not all(span.has_known_slots for span in self._spans)
+
+    @property
+    def end_slots(self) -> list[int]:
+        """The failures, and both ends of each range."""
+        return [*self.failures, *(end_ms for entry in self.ranges for end_ms in (entry.first_ms, entry.last_ms))]
