@@ -31,13 +31,13 @@ def dismiss(state: JobState, review: Review, target: Target, now_ms: int) -> tup
     facts, open_slots = state.facts, set(review.open_slots(now_ms))
     count = 1
     if target == "failures":
-        changes = ranges.keep(facts, facts.lost_ranges)
+        changes = ranges.replace(facts, facts.lost_ranges)
         if open_slots or facts.has_failed:
             changes |= _clear_failures(with_changes(state, changes), review)
         count = max(1, MissingWork(state, open_slots, "failed").failed_count)  # An extra run can fail a job too.
     elif target == "lost":
         lost = MissingWork(state, part="lost")
-        changes = _with_failures(lost, ranges.keep(facts, facts.failed_ranges), state, review, open_slots)
+        changes = _with_failures(lost, ranges.replace(facts, facts.failed_ranges), state, review, open_slots)
         count = lost.lost_count
     else:
         # The time of a failed rerun stands for its original slot.
@@ -94,7 +94,7 @@ def dismiss_until_success(state: JobState, review: Review) -> dict[str, object]:
 
 def forget_old_failures(state: JobState, _now_ms: int) -> Change | None:
     """Take the failed slots whose runs have left the history off the list, as a purge does."""
-    changes = ranges.keep(state.facts, state.facts.lost_ranges)
+    changes = ranges.replace(state.facts, state.facts.lost_ranges)
     return guarded(state, changes) if changes else None
 
 
@@ -106,7 +106,7 @@ def forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> Change:
     facts = state.facts
     changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))
     if facts.due_ms is None:  # Otherwise it has been neither started nor lost.
-        changes |= ranges.keep(facts, [lost for lost in facts.missing_ranges if lost.first_ms < slot_ms])
+        changes |= ranges.replace(facts, [lost for lost in facts.missing_ranges if lost.first_ms < slot_ms])
         earlier_failures = [failed_ms for failed_ms in facts.failure_slots if failed_ms < slot_ms]
         if earlier_failures != facts.failure_slots:
             changes["failures"] = earlier_failures or None
