@@ -1,19 +1,19 @@
 """Which slot must be listed as lost, although the store has recorded it as an ordinary overlap.
 
-The store refuses a `queued` or `displaced` slot as it does any other slot during a run, and records the last refusal.
+The store refuses a `backlog` or `displaced` slot as it does any other slot during a run, and records the last refusal.
 """
 
 from __future__ import annotations
 
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.missing import displaced
-from leaselib._model.missing.queued import queued_times
+from leaselib._model.missing.backlog import backlog_times
 from leaselib._model.records import JobState, RunRecord
 from leaselib.schedules import Schedule
 
 
 def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) -> int | None:
-    """Return the last skipped slot if it was displaced or `queued`.
+    """Return the last skipped slot if it was displaced, or in a `backlog`.
 
     The record shows this until another run starts. After that, only the instance whose claim was refused knows it,
     and passes that slot as `known_ms`.
@@ -24,7 +24,7 @@ def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) 
     for run in (state.newest, *state.unfinished):
         if run is None:
             continue
-        if skip.slot_ms in queued_times(run) or _has_displaced(state.facts, schedule, run, skip.slot_ms):
+        if skip.slot_ms in backlog_times(run) or _has_displaced(state.facts, schedule, run, skip.slot_ms):
             return skip.slot_ms
     if skip.slot_ms == known_ms:
         return known_ms

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._model.missing import displaced, queued
+from leaselib._model.missing import backlog, displaced
 from leaselib._model.records import IMPORT_RUNNER, PastAttempt
 from leaselib._model.settling import Skipped, settle_lost_overlap
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, run
@@ -46,4 +46,4 @@ def test_slots_count_as_queued_only_if_the_record_shows_the_real_start_of_the_ru
     first = TAKEN_OVER.past[0]._replace(number=number, runner=runner, started_ms=slot_ms + M)
     not_taken_over = TAKEN_OVER._replace(past=(), attempt=number, runner=runner, started_ms=slot_ms + M)
     for record in (TAKEN_OVER._replace(past=(first,)), not_taken_over):
-        assert queued.queued_times(record) == (range(slot_ms + 1, slot_ms + M + 1) if is_known else range(0))
+        assert backlog.backlog_times(record) == (range(slot_ms + 1, slot_ms + M + 1) if is_known else range(0))

@@ -1,10 +1,10 @@
-"""Which slots are *queued* behind a late run: those that were already due when it started.
+"""The *backlog* of a late run: the slots that were already due when it started.
 
     slots       :10   :15   :20        :25
     run of :10  ...waits for a thread [=====]
 
-The slots :15 and :20 are queued. They run if that run is short, and are otherwise lost, because the job was not running
-when they came due. The slot :25 is an ordinary overlap.
+The slots :15 and :20 are its backlog. They run if that run is short, and are otherwise lost, because the job was not
+running when they came due. The slot :25 is an ordinary overlap.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from leaselib._model.slots import latest_slot_ms, next_slot_ms
 from leaselib.schedules import Schedule
 
 
-def queued_times(run: RunRecord) -> range:
+def backlog_times(run: RunRecord) -> range:
     """Return the times after a run's slot up to its start. The job was not running when their slots came due."""
     first_attempt, runner = (run.past[0].number, run.past[0].runner) if run.past else (run.attempt, run.runner)
     if first_attempt != 1 or runner == IMPORT_RUNNER:
@@ -23,17 +23,17 @@ def queued_times(run: RunRecord) -> range:
     return range(run.slot_ms + 1, first_start_ms(run) + 1)
 
 
-def last_queued_slot_ms(state: JobState, schedule: Schedule, refused_ms: int, now_ms: int) -> int:
-    """Return the last slot that is queued behind the same live run as a refused one, or else that slot itself.
+def end_of_backlog_ms(state: JobState, schedule: Schedule, refused_ms: int, now_ms: int) -> int:
+    """Return the last slot of a live run's backlog if that has a refused slot, or else that slot itself.
 
     These slots are given up together. If each waited for the run in turn, the job could stay behind for good.
     """
     if state.facts.due_ms != next_slot_ms(schedule, refused_ms):
         return refused_ms  # The job has moved on, or has another schedule.
     for run in state.unfinished:
-        queued = queued_times(run)
-        if run.live(now_ms) and refused_ms in queued:
-            last_ms = latest_slot_ms(schedule, min(queued[-1], now_ms))
+        times = backlog_times(run)
+        if run.live(now_ms) and refused_ms in times:
+            last_ms = latest_slot_ms(schedule, min(times[-1], now_ms))
             if last_ms is not None and next_slot_ms(schedule, last_ms) is None:
                 last_ms = latest_slot_ms(schedule, last_ms - 1)  # The job's very last slot may wait for the run.
             return max(refused_ms, last_ms or refused_ms)
