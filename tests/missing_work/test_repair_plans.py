@@ -9,7 +9,7 @@ from leaselib._model.missing.work import MissingWork
 from leaselib._model.rules.jobs import with_changes
 from leaselib._model.run_input import RunInput
 from leaselib._operations.repair import plan as planning
-from leaselib._operations.repair.engine import LONG_RUN_MS, PlannedRepair, queue_repair
+from leaselib._operations.repair.execution import LONG_RUN_MS, PlannedRepair, queue_repair
 from leaselib._operations.repair.job_plan import plan_job
 from leaselib._operations.repair.job_repair import JobRepair
 from leaselib._operations.repair.progress import read_progress
