@@ -5,7 +5,7 @@ import pytest
 from leaselib import At, Cron, Every, StoreError
 from leaselib._config.options import job_options
 from leaselib._core import CodeJob
-from leaselib._model.metadata import MAX_LOST_ENTRIES
+from leaselib._model.metadata import MAX_MISSING_RANGES
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._monitoring.gaps import find_gaps
 from leaselib._monitoring.listing import JobListing
@@ -203,14 +203,14 @@ def test_old_failures_are_dismissed_as_failures_and_survive_an_export(site):
 def test_full_list_drops_its_shortest_range_with_a_warning_that_names_it(site):
     site.script = [FAILURE] * 2
     site.start(history_size=1)
-    ends_ms = [to_ms(site.slot(3 * (number - MAX_LOST_ENTRIES))) for number in range(MAX_LOST_ENTRIES)]
+    ends_ms = [to_ms(site.slot(3 * (number - MAX_MISSING_RANGES))) for number in range(MAX_MISSING_RANGES)]
     ranges = [[end_ms - INTERVAL_MS, end_ms, "missed", 2] for end_ms in ends_ms]
     ranges[50] = [ends_ms[50], ends_ms[50], "failed", 1]
     site.store.send_request(UpdateJobMetadata.of("job", {"lost": ranges, "lost_at": 1}))
     site.until(2.5)
     (warning,) = site.instance.warnings
     assert f"dropped: {format_iso(from_ms(ends_ms[50]))} (failed). " in warning
-    assert (site.failed, len(site.view.lost)) == ([1, 2], MAX_LOST_ENTRIES - 1)
+    assert (site.failed, len(site.view.lost)) == ([1, 2], MAX_MISSING_RANGES - 1)
 
 
 # Cancellations and late successes

@@ -101,9 +101,8 @@ def _times_of_earlier_tries(state: JobState, success: RunRecord) -> range:
 
 def _drop_covered(state: JobState, covered: range, lost_times: range) -> dict[str, object]:
     """Return the changes that drop the ranges within `lost_times`, and the reruns and failures within `covered`."""
-    changes = ranges.replace(
-        state.facts, [lost for lost in state.facts.missing_ranges if lost.last_ms not in lost_times]
-    )
+    kept = [entry for entry in state.facts.missing_ranges if entry.last_ms not in lost_times]
+    changes = ranges.replace(state.facts, kept)
     changes |= _drop_queued_reruns(with_changes(state, changes), covered)
     changes |= _drop_failures(state, covered)
     return changes

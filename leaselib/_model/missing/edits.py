@@ -106,7 +106,7 @@ def forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> Change:
     facts = state.facts
     changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))
     if facts.due_ms is None:  # Otherwise it has been neither started nor lost.
-        changes |= ranges.replace(facts, [lost for lost in facts.missing_ranges if lost.first_ms < slot_ms])
+        changes |= ranges.replace(facts, [entry for entry in facts.missing_ranges if entry.first_ms < slot_ms])
         earlier_failures = [failed_ms for failed_ms in facts.failure_slots if failed_ms < slot_ms]
         if earlier_failures != facts.failure_slots:
             changes["failures"] = earlier_failures or None

@@ -40,7 +40,7 @@ def _has_displaced(facts: JobFacts, schedule: Schedule, run: RunRecord, slot_ms:
     schedule_since_ms = facts.since_ms or 0
     if facts.override is not None:
         schedule_since_ms = max(schedule_since_ms, facts.override.since_ms)
-    is_earlier_slot_listed = any(run.slot_ms < lost.last_ms < slot_ms for lost in facts.missing_ranges)
+    is_earlier_slot_listed = any(run.slot_ms < entry.last_ms < slot_ms for entry in facts.missing_ranges)
     if slot_ms < schedule_since_ms and is_earlier_slot_listed:
         return False
     return slot_ms in displaced.displaced_slots(facts, schedule, run)

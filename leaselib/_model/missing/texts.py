@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from leaselib._model.metadata import FAILED, MAX_LOST_ENTRIES, MissingRange
+from leaselib._model.metadata import FAILED, MAX_MISSING_RANGES, MissingRange
 from leaselib._model.records import JobState
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
@@ -18,7 +18,7 @@ NOT_A_SLOT = "No thread was free for this manual run. Request it again."
 
 def describe(ranges: Iterable[MissingRange], failed_slots: Iterable[int] = ()) -> str:
     """Name slots in a warning, with times that `leaselib rerun` accepts."""
-    spans = [(lost.first_ms, lost.last_ms, lost.kind) for lost in ranges]
+    spans = [(entry.first_ms, entry.last_ms, entry.kind) for entry in ranges]
     spans += [(slot_ms, slot_ms, FAILED) for slot_ms in failed_slots]
     texts = []
     for first_ms, last_ms, kind in sorted(spans):
@@ -32,8 +32,8 @@ def describe(ranges: Iterable[MissingRange], failed_slots: Iterable[int] = ()) -
 def describe_dropped(dropped: Sequence[MissingRange]) -> str:
     """Return the warning about the ranges that were pushed off a job's list."""
     return (
-        f"Its list of missing work keeps {MAX_LOST_ENTRIES} ranges, so these slots were dropped: {describe(dropped)}. "
-        "You can still rerun each of them by its time. Rerun or dismiss the others to make room."
+        f"Its list of missing work keeps {MAX_MISSING_RANGES} ranges, so these slots were dropped: "
+        f"{describe(dropped)}. You can still rerun each of them by its time. Rerun or dismiss the others to make room."
     )
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every, StoreError
-from leaselib._model.metadata import MAX_LOST_ENTRIES, REQUEST_KEY_PREFIX, RunRequest
+from leaselib._model.metadata import MAX_MISSING_RANGES, REQUEST_KEY_PREFIX, RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._operations.bulk import BulkActions
@@ -259,7 +259,7 @@ def test_queued_rerun_extends_a_retention_but_never_shortens_it(retention_days, 
 @pytest.mark.parametrize("settler", ["instance", "pause", "pause all"])
 def test_dropping_the_oldest_range_is_reported(settler, caplog):
     job = Incident("stored", 0)
-    full = [[120_000 * number] * 2 + ["busy", 1] for number in range(MAX_LOST_ENTRIES)]
+    full = [[120_000 * number] * 2 + ["busy", 1] for number in range(MAX_MISSING_RANGES)]
     job.store.send_request(UpdateJobMetadata.of("job", {"lost": full, "lost_at": 1}))
     job.instance.freeze(3 * MINUTE_MS)
     job.world.advance(3 * MINUTE_MS - 1)

@@ -5,7 +5,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib import Every
-from leaselib._model.metadata import MAX_LOST_ENTRIES, MissingRange
+from leaselib._model.metadata import MAX_MISSING_RANGES, MissingRange
 from leaselib._model.missing.covering import cover_all_before
 from leaselib._model.missing.ranges import add, contains, remove
 from leaselib._model.missing.texts import describe_dropped
@@ -65,11 +65,11 @@ def test_only_adjacent_ranges_of_one_schedule_and_reason_are_joined(earlier, ent
     assert sum(lost.slot_count for lost in after.facts.missing_ranges) == earlier[3] + 2
 
 
-@pytest.mark.parametrize("listed", [MAX_LOST_ENTRIES - 1, MAX_LOST_ENTRIES, 3 * MAX_LOST_ENTRIES])
+@pytest.mark.parametrize("listed", [MAX_MISSING_RANGES - 1, MAX_MISSING_RANGES, 3 * MAX_MISSING_RANGES])
 def test_new_range_pushes_at_most_one_off_a_full_list(listed):
     facts = job("every 1 min", [[120_000 * number] * 2 + ["busy", 1] for number in range(listed)]).facts
     changes, dropped = add(facts, [MissingRange(10**9, 10**9, "missed", 1)], Every(60), 10**9)
-    assert dropped == facts.missing_ranges[: listed >= MAX_LOST_ENTRIES]
+    assert dropped == facts.missing_ranges[: listed >= MAX_MISSING_RANGES]
     assert len(changes["lost"]) == listed + 1 - len(dropped)
 
 

@@ -28,7 +28,7 @@ from tests.support.history import Violation
 
 WRITE_DELAY_MS = 1_000
 """The time from reading the store's clock to writing a new schedule."""
-MAX_LOST_RANGES = 100
+MAX_IMPORTED_RANGES = 100
 
 
 def check_ledger(day, job):
@@ -153,7 +153,7 @@ class _Ledger:
                 return True
             if call.name == after.sender and call.method == "purge" and _has_failed(slot_ms, before) and was_named:
                 return True
-        is_full = len(after.lost) >= MAX_LOST_RANGES
+        is_full = len(after.lost) >= MAX_IMPORTED_RANGES
         if is_full and was_named:
             return True
         tries = [one for one in self._day.entries("attempt", self._job) if work_of(one) == slot_ms]

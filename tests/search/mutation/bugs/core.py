@@ -28,7 +28,7 @@ def deadline_does_not_abort(original, leases, attempt, now_ms):
     attempt.lease.deadline_check_ms = None
 
 
-@wrapper("_core.attempts.leases:LeaseKeeper.report_lost", SeededCore("S19", has_long_runs))
+@wrapper("_core.attempts.leases:LeaseKeeper.report_lost_lease", SeededCore("S19", has_long_runs))
 def lost_is_not_emitted(original, leases, attempt, *args):
     attempt.lease.lost = True
 

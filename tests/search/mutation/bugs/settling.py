@@ -20,7 +20,7 @@ def lost_slots_are_reported_but_not_stored(original, *args):
 @bug(Workday("S43", first=36))
 def short_list_is_filled_with_adjacent_losses(patch):
     patch.setattr("leaselib._model.missing.ranges._continues", lambda *args: False)
-    patch.setattr("leaselib._model.missing.ranges.MAX_LOST_ENTRIES", 20)
+    patch.setattr("leaselib._model.missing.ranges.MAX_MISSING_RANGES", 20)
 
 
 edit(

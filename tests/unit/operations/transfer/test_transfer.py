@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model import run_requests
-from leaselib._model.metadata import MAX_LOST_ENTRIES
+from leaselib._model.metadata import MAX_MISSING_RANGES
 from leaselib._model.missing.work import MissingWork
 from leaselib._model.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._model.run_input import RunInput
@@ -319,12 +319,12 @@ def new(clock):
 @pytest.mark.slow
 def test_lost_slots_move_although_their_range_has_been_split_many_times(old, new, clock):
     old.put_job("sync", "sync", Every(hours=1))
-    clock.advance((2 * MAX_LOST_ENTRIES + 10) * 3600)
+    clock.advance((2 * MAX_MISSING_RANGES + 10) * 3600)
     old.pause("sync")
     for slot_ms in list(MissingWork(state_of(old, "sync")).slots())[::2]:
         old.dismiss("sync", from_ms(slot_ms))
     lost = state_of(old, "sync").facts.missing_ranges
-    assert len(lost) > MAX_LOST_ENTRIES
+    assert len(lost) > MAX_MISSING_RANGES
     load(new, export(old))
     assert state_of(new, "sync").facts.missing_ranges == lost
 
