@@ -269,10 +269,9 @@ def test_direct_change_in_sql_is_reported(audited: Audited, name: str) -> None:
 
 @pytest.mark.parametrize(
     ("overlap", "now_ms", "is_reported"),
-    [("skip", 700_000, False), ("mixed", 700_000, False), ("allow", 700_000, True), ("mixed", 1_000_100, True)],
+    [("skip", 700_000, False), ("allow", 700_000, True), ("skip", 1_000_100, True)],
 )
 def test_older_slot_may_close_a_dead_run_only_with_skip_and_a_clock_set_back(overlap, now_ms, is_reported):
-    """The audit does not know the options of stored jobs, so their overlap counts as `mixed`."""
     newer = first_attempt(claim_request(JOB, 1_000_000, "newer"), 1_000_000, fence=1_000_000)
     released = newer._replace(released=True, handovers=1, lease_end_ms=now_ms)
     older = first_attempt(claim_request(JOB, 700_000, "older"), now_ms, fence=1_000_100)

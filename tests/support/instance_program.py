@@ -4,6 +4,7 @@ The environment variable LEASELIB_TEST holds its configuration as JSON:
 
 - `url` and `options`: the arguments of the scheduler.
 - `jobs`: dicts with `name`, `every_ms`, `do` (a key of HANDLERS), optionally `seconds`, and job options.
+  With `handler=True` in place of `every_ms`, the entry registers a handler for stored jobs.
 - `then`: a key of SCENARIOS, which decides what the main thread does.
 - `journal`: the file that facts are appended to.
 
@@ -276,9 +277,12 @@ def make_handler(job):
 
 
 def add(scheduler, job):
-    test_fields = ("do", "every_ms", "seconds", "flush", "report_progress")
+    test_fields = ("do", "every_ms", "handler", "seconds", "flush", "report_progress")
     options = {name: value for name, value in job.items() if name not in test_fields}
-    scheduler.add(make_handler(job), leaselib.Every(timedelta(milliseconds=job["every_ms"])), **options)
+    if job.get("handler"):
+        scheduler.handler(options.pop("name"), **options)(make_handler(job))
+    else:
+        scheduler.add(make_handler(job), leaselib.Every(timedelta(milliseconds=job["every_ms"])), **options)
 
 
 def prepend_to_redis_script(lua):

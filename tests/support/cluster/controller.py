@@ -12,12 +12,12 @@ import time
 import psutil
 
 from leaselib import open_store
-from leaselib._config.options import JobOptionsDict, job_options
 from leaselib._util.clock import from_ms
 from tests.support import history
 from tests.support.cluster.checks import assert_invariants, unreported_slots
 from tests.support.cluster.instance import Instance
 from tests.support.cluster.journal import Journal
+from tests.support.cluster.profiles import Profiles
 from tests.support.cluster.stores import all_runs, start_audit
 from tests.support.cluster.timing import LEASE_S, OPTIONS, SLACK_S, wall_ms
 from tests.support.history import audit
@@ -43,7 +43,7 @@ class Cluster:
         if hasattr(self.store, "create_schema"):
             self.store.create_schema()
         self._audit = start_audit(url, own_server=own_server)
-        self._options_by_job = {}
+        self._profiles = Profiles()
         self._excused = set()
         self._wall_minus_monotonic_ms = wall_ms() - time.monotonic() * 1000
 
@@ -59,11 +59,9 @@ class Cluster:
         return conf
 
     def record_options(self, jobs, scheduler_options):
-        """Remember the effective options of jobs, which the invariants depend on."""
+        """Remember the effective options of jobs and handlers, which the invariants depend on."""
         for job in jobs:
-            merged = {**scheduler_options, **job}
-            options = {name: value for name, value in merged.items() if name in JobOptionsDict.__annotations__}
-            self._options_by_job.setdefault(job["name"], []).append(job_options(options))
+            self._profiles.record(job, scheduler_options)
 
     def environment(self, conf, env):
         """Return the environment variables for a child process."""
@@ -201,7 +199,7 @@ class Cluster:
 
     def history(self):
         """Return the journal and the stored runs, with the store's decisions if it is audited."""
-        profiles = {name: history.JobProfile.of(options) for name, options in self._options_by_job.items()}
+        profiles = self._profiles.by_job(self.store)
         decisions = []
         if self._audit is not None:
             decisions = audit.decisions(self._audit.changes(), profiles, self.store.namespace)
