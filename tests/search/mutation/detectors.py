@@ -29,6 +29,7 @@ MAX_DAYS = 40
 QUICK_WALKS = 400
 RELEASE = (pytest.mark.release, pytest.mark.timeout(600))
 RELEASE_SYSTEM = (*RELEASE, pytest.mark.system)
+SLOW_SYSTEM = (pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.system)
 
 
 @contextlib.contextmanager
@@ -147,7 +148,7 @@ class Scenario:
 
     invariant: str
     run: Callable
-    marks = RELEASE_SYSTEM
+    marks: tuple = RELEASE_SYSTEM
 
     def detects(self, bug, request):
         new_folder = request.getfixturevalue("tmp_path_factory").mktemp

@@ -1,9 +1,10 @@
 """Deliberate bugs in the threads and in the handling of processes and file locks."""
 
+import dataclasses
 import time
 
 from tests.search.mutation import process_scenarios
-from tests.search.mutation.detectors import FailingTest, Scenario, Stress
+from tests.search.mutation.detectors import SLOW_SYSTEM, FailingTest, Scenario, Stress
 from tests.search.mutation.table import bug, edit, wrapper
 from tests.support.cluster import SLACK_S
 
@@ -41,6 +42,15 @@ def stop_is_slow(original, engine, *args):
 @wrapper("_runtime.launcher:ProcessLauncher._runner_name", Scenario("S26", process_scenarios.stop_two_instances))
 def processes_share_a_runner_name(original, launcher):
     return "host"
+
+
+@wrapper(
+    "_config.stored:StoredHandler.prepare",
+    Scenario("S1", process_scenarios.outlast_the_interval_of_a_stored_job, marks=SLOW_SYSTEM),
+)
+def stored_job_ignores_its_handlers_overlap(original, handler, definition):
+    prepared = original(handler, definition)
+    return prepared._replace(options=dataclasses.replace(prepared.options, overlap="allow"))
 
 
 @bug(Scenario("L13", process_scenarios.wait_for_file_lock))
