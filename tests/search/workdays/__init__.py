@@ -41,6 +41,7 @@ Seeds
 - From 5000, even: slots queue up within a long `max_late`, on one to three instances. Each must run or be listed.
 - From 5000, odd: an instance with a hung call stalls, usually the only one. A repair must not repeat that call.
 - From 6000: one-offs that use `ctx.retry_later()`. `reminders` has their plan, program and checks.
+- From 7000: a store that is slow for minutes, or keeps pausing. `slow_store` has these days.
 
 Replaying and comparing
 -----------------------

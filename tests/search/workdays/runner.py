@@ -9,11 +9,15 @@ from tests.search.workdays.day import Day
 from tests.search.workdays.plan import make_plan
 from tests.search.workdays.reminders.checks import check_reminders
 from tests.search.workdays.reminders.plan import FIRST_REMINDER_SEED, make_reminder_plan
+from tests.search.workdays.slow_store.checks import check_slow_store
+from tests.search.workdays.slow_store.plan import FIRST_SLOW_STORE_SEED, make_slow_store_plan
 from tests.support.programs import PROJECT_ROOT
 from tests.support.virtual_programs import run_program
 
 
 def plan_of(seed):
+    if seed >= FIRST_SLOW_STORE_SEED:
+        return make_slow_store_plan(seed)
     return make_reminder_plan(seed) if seed >= FIRST_REMINDER_SEED else make_plan(seed)
 
 
@@ -22,6 +26,9 @@ def run_day(seed, action_indexes=None, store_arguments=(), package_root=PROJECT_
     if action_indexes is None:
         action_indexes = range(len(plan_of(seed).actions))
     arguments = [seed, json.dumps(list(action_indexes)), *store_arguments]
+    if seed >= FIRST_SLOW_STORE_SEED:
+        day = Day(run_program("tests.search.workdays.slow_store.program", arguments, package_root))
+        return day, check_slow_store(day)
     if seed >= FIRST_REMINDER_SEED:
         day = Day(run_program("tests.search.workdays.reminders.program", arguments, package_root))
         return day, check_reminders(day)

@@ -69,6 +69,8 @@ class World:
         is_evening: Whether the final repairs have begun. From then on, every handler succeeds quickly.
     """
 
+    lease_ms = LEASE_MS
+
     def __init__(self, plan, store_arguments):
         self.plan = plan
         self.journal = []
@@ -200,7 +202,7 @@ class World:
             if request.token not in self.attempts:
                 run |= {"token": request.token, "rerun_of_ms": to_ms(response.record.to_run().rerun_of)}
                 self.attempts[request.token] = self.log("attempt", status=None, leases=[], **run)
-            _extend_lease(self.attempts[request.token], LEASE_MS)
+            _extend_lease(self.attempts[request.token], self.lease_ms)
             if callback := self.on_win.pop(request.job, None):
                 callback()
 
