@@ -12,6 +12,7 @@ from leaselib._housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from tests.search.seeded_core.cluster import Cluster
 from tests.search.seeded_core.plan import OUTAGES
+from tests.search.seeded_core.slow_store import check_slow_store
 from tests.search.seeded_core.store import RecordingStore
 from tests.support import history
 from tests.support.harness import START_MS
@@ -39,6 +40,7 @@ def check_plan(plan, store_factory=RecordingStore):
         *_check_takeovers(cluster),
         *_check_stale_takeovers(cluster),
         *_check_overdue_reports(cluster),
+        *check_slow_store(cluster, _dead_runs(cluster)),
     ]
     cluster.shut_down()
     if cluster.data_intact:

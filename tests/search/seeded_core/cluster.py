@@ -64,6 +64,9 @@ class Cluster(World):
 
     def execute_plan(self):
         self.injector.schedule()
+        for job in self.plan.jobs:
+            if job.is_stored:
+                self.store.put_job(job.name, job.name, job.spec(upgraded=False).schedule)
         for number, host in enumerate(self.plan.hosts):
             stagger_ms = 37 * (number % 40)
             self.at(START_MS + stagger_ms, None, lambda host=host: self.start_member(host))
@@ -85,7 +88,7 @@ class Cluster(World):
         self.members.append(member)
         self.instances[host.name] = member
         for job in self.plan.jobs:
-            member.add(member.spec(job))
+            member.register(job)
         member.start()
 
     def live_members(self):

@@ -48,7 +48,8 @@ class FaultInjector:
     def _begin(self, fault):
         cluster = self._cluster
         if fault.target == RUNNER:
-            runners = (member.host for member in cluster.live_members() if member.coordinator.attempts)
+            job = fault.job if fault.kind == "crash" else None
+            runners = (member.host for member in cluster.live_members() if member.has_attempt(job))
             fault = replace(fault, target=next(runners, cluster.plan.hosts[0]).name)
         if fault.kind in WINDOW_FAULTS:
             self._open_window(fault)

@@ -59,6 +59,16 @@ class Member(Instance):
     def spec(self, job):
         return job.spec(upgraded=self.upgraded, outdated_zones=self.host.outdated_zones)
 
+    def register(self, job):
+        if job.is_stored:
+            self.add_handler(job.name, **job.options)
+        else:
+            self.add(self.spec(job))
+
+    def has_attempt(self, job=None):
+        """Return whether the instance has an attempt of a job, or of any job."""
+        return any(job in (None, attempt.record.job) for attempt in self.coordinator.attempts.values())
+
     def stop(self):
         if self.stopped_ms is None:
             self.stopped_ms = self.world.now_ms

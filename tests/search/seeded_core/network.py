@@ -3,6 +3,7 @@
 from dataclasses import dataclass, replace
 from functools import partial
 
+from tests.search.seeded_core.plan import PAUSING_STORE, SLOW_STORE
 from tests.support.harness import START_MS, Delivery, transient_error
 
 MAX_LATENCY_MS = 12
@@ -39,6 +40,12 @@ def choose_route(rng, cluster, host, channel):
     if delay := find("delay"):
         request_ms += int(request_draw * delay.amount_ms)
         response_ms += int(response_draw * delay.amount_ms)
+    if slow := cluster.injector.find(SLOW_STORE):
+        request_ms += int(slow.amount_ms / 2 * (1 - request_draw / 5))
+        response_ms += int(slow.amount_ms / 2 * (1 - response_draw / 5))
+    if pausing := cluster.injector.find(PAUSING_STORE):
+        paused_for_ms = (cluster.now_ms + request_ms - START_MS - pausing.at_ms) % (pausing.amount_ms + pausing.gap_ms)
+        request_ms += max(0, pausing.amount_ms - paused_for_ms)
     if (hold := find("hold")) and request_draw < 0.5:
         request_ms += hold.amount_ms
     reset_ms = None

@@ -25,13 +25,18 @@ PROCESS_FAULTS = ("crash", "freeze", "freeze-after-win", "stop", "wall-step", "r
 FAULTS = STORE_FAULTS + NETWORK_FAULTS + PROCESS_FAULTS
 SPLIT = "split"
 """A failover after which some instances still reach the old primary."""
+SLOW_STORE = "slow-store"
+"""Each round trip takes the fault's `amount_ms`, or up to a fifth less."""
+PAUSING_STORE = "pausing-store"
+"""The store alternately stands still for the fault's `amount_ms`, and works for its `gap_ms`."""
+SLOW_SPELLS = (SLOW_STORE, PAUSING_STORE)
 OPERATOR_ACTIONS = ("pause", "timed-pause", "resume", "cancel", "reschedule", "request-run")
 PERMANENT_FAULTS = ("crash-forever", "stop-forever")
-WINDOW_FAULTS = ("outage", "freeze-store", "refuse-writes", "fail-heartbeats", *NETWORK_FAULTS, SPLIT)
+WINDOW_FAULTS = ("outage", "freeze-store", "refuse-writes", "fail-heartbeats", *NETWORK_FAULTS, SPLIT, *SLOW_SPELLS)
 """Faults that affect requests for a period."""
-SLOWDOWNS = {"freeze", "freeze-after-win", "delay", "duplicate", "hold"}
+SLOWDOWNS = {"freeze", "freeze-after-win", "delay", "duplicate", "hold", *SLOW_SPELLS}
 OUTAGES = set(WINDOW_FAULTS) - SLOWDOWNS
-DISTURBANCES = {*FAULTS, SPLIT} - {"crash", "stop", "run-now", "purge"}
+DISTURBANCES = {*FAULTS, SPLIT, *SLOW_SPELLS} - {"crash", "stop", "run-now", "purge"}
 """Faults that can delay an instance that is still running."""
 RUNNER = "runner"
 """A fault target that stands for whichever instance is running an attempt."""
@@ -49,6 +54,7 @@ class JobPlan:
         abortable_rate: Handlers that react to their abort signal.
         transaction_rate: Handlers that call `ctx.finish`.
         upgrade_flips_overlap: Whether the upgraded application uses the opposite `overlap`.
+        is_stored: Whether the job is defined in the store, with a handler of the same name.
     """
 
     name: str
@@ -62,6 +68,7 @@ class JobPlan:
     transaction_rate: float = 0
     upgrade_flips_overlap: bool = False
     uses_local_time: bool = False
+    is_stored: bool = False
 
     def option_ms(self, name: str) -> int:
         return round(self.options[name] * 1_000)
@@ -109,7 +116,7 @@ class Fault:
         duration_ms: How long the fault lasts. For `crash` and `stop`, the time until the restart.
         amount_ms: The size of a clock step or delay, the writes lost by a `failover`, the time for which the old
             primary of a `split` accepts writes, or the interval of a `reschedule` (0 removes the override).
-        job: The job, for kinds that affect only one.
+        job: The job, for kinds that affect only one. A `crash` of RUNNER then hits that job's runner.
         upgrade: Whether the restarted application has different job options.
     """
 
@@ -120,6 +127,7 @@ class Fault:
     amount_ms: int = 0
     job: str | None = None
     upgrade: bool = False
+    gap_ms: int = 0
 
     @property
     def end_ms(self) -> int:
@@ -148,6 +156,8 @@ class Plan:
         faults_end_ms: After this time there are only operator actions and at most one permanent fault.
         settled_ms: From this time on, all liveness bounds must hold.
         shard: The shard name if the store behaves as a node of a cluster, whose errors and epochs are per job.
+        tolerates_slowness: Whether the leases are long enough, and the other faults few enough, for work to go on
+            during a slow spell.
     """
 
     seed: int
@@ -160,6 +170,7 @@ class Plan:
     end_ms: int
     faults: tuple[Fault, ...] = ()
     shard: str = ""
+    tolerates_slowness: bool = False
 
     @property
     def has_operator(self) -> bool:

@@ -16,6 +16,8 @@ START_DELAY_MS = 100
 """The allowed delay between a won claim and the start of the handler."""
 CLOCK_STEP_DELAY_MS = 1_000
 """The time within which an instance must notice a step of its clock."""
+SLOW_STORE_DELAY_MS = 90_000
+"""How long a slow store may delay a start or a takeover: thirty replies of three seconds."""
 MAX_BURST = 3
 """The allowed requests per subject in the first second after an outage, in addition to heartbeats."""
 

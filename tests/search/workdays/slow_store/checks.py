@@ -6,9 +6,8 @@ from itertools import pairwise
 
 from tests.search.workdays.slow_store.plan import FAILING_JOBS
 from tests.support.history.base import Violation
+from tests.support.history.liveness import SLOW_STORE_DELAY_MS
 
-PATIENCE_MS = 90_000
-"""How long slowness may delay a start, a takeover or an alert: thirty of the slowest replies."""
 REPORT_MS = 180_000
 """How long a dead run may go unreported if it is not taken over. The scan for overdue jobs runs once a minute."""
 BOOKKEEPING_MS = 30_000
@@ -41,7 +40,7 @@ def _neglected_runs(day, job):
         if attempt.status not in (None, "released"):
             continue
         resolved_ms = following.at_ms if following else day.end_ms
-        if resolved_ms - attempt.ended_ms <= PATIENCE_MS:
+        if resolved_ms - attempt.ended_ms <= SLOW_STORE_DELAY_MS:
             continue
         report_by_ms = attempt.ended_ms + REPORT_MS
         was_reported = any(attempt.ended_ms < at_ms <= report_by_ms for at_ms in _alert_times_ms(day, job))
@@ -61,7 +60,7 @@ def _missing_starts(day, schedule):
     if schedule.interval_ms:
         waits += [(earlier_ms + schedule.interval_ms, later_ms) for earlier_ms, later_ms in pairwise(starts_ms)]
     for due_ms, started_ms in waits:
-        if started_ms - due_ms > PATIENCE_MS:
+        if started_ms - due_ms > SLOW_STORE_DELAY_MS:
             yield f"{job} was due by {due_ms}, and did not start until {started_ms}"
 
 

@@ -1,6 +1,6 @@
 """Derive a day with a slow store from a seed."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from tests.search.workdays.plan import HOUR_MS, Action, Definition, Plan, Program
@@ -53,7 +53,14 @@ def make_slow_store_plan(seed):
     actions += [Action("break_job", failures_begin_ms, job=job) for job in FAILING_JOBS]
     handlers = dict.fromkeys(("sync", "invoice", "mail", "export"))
     program = Program("web", hosts=rng.choice((1, 2, 3)), workers=8, jobs=in_code, handlers=handlers)
+    if program.hosts > 1:  # A new instance looks for running jobs. Without one, a backup has to find the dead run.
+        actions = [_with_late_restart(rng, action) for action in actions]
     return Plan(seed, (program,), tuple(sorted(actions, key=lambda action: action.at_ms)))
+
+
+def _with_late_restart(rng, action):
+    is_late = action.kind == "kill_runner" and rng.random() < 2 / 3
+    return replace(action, duration_ms=280_000) if is_late else action
 
 
 def _spell(rng, at_ms):
