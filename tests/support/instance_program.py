@@ -306,9 +306,15 @@ def build(**options):
     scheduler = leaselib.Scheduler(CONF["url"], **CONF["options"], **options)
     for name in EVENT_NAMES:
         scheduler.on(name, record_event)
+    if "record_alerts" in CONF:
+        scheduler.on_problem(lambda subject, text: record("alert", subject=subject))
     for job in CONF["jobs"]:
         add(scheduler, job)
     return scheduler
+
+
+def slow_down_disk(seconds):
+    os.fdatasync = lambda file: time.sleep(seconds)
 
 
 COMMANDS = {
@@ -317,6 +323,7 @@ COMMANDS = {
     "unblock": lambda scheduler, command: unblocked_jobs.add(command["name"]),
     "stop": lambda scheduler, command: scheduler.stop(command.get("timeout")),
     "start": lambda scheduler, command: scheduler.start().runner,
+    "slow-down-disk": lambda scheduler, command: slow_down_disk(command["seconds"]),
     "health": lambda scheduler, command: dataclasses.asdict(scheduler.health()),
 }
 
