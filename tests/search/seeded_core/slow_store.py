@@ -27,7 +27,12 @@ def slow_plan(seed):
     options = {"lease": 30, "heartbeat": 5, "jitter": 1, "max_late": 60, "catch_up": 60}
     frequent = JobPlan("tick", 20_000, options, max_duration_ms=2_000, failure_rate=0.1)
     long = JobPlan("report", SPELL_MS, options, min_duration_ms=70_000, max_duration_ms=100_000)
-    jobs = (frequent, long, replace(frequent, name="sync", is_stored=True), replace(long, name="export", is_stored=True))
+    jobs = (
+        frequent,
+        long,
+        replace(frequent, name="sync", is_stored=True),
+        replace(long, name="export", is_stored=True),
+    )
     faults = []
     for slot_ms in range(SPELL_MS, (SPELLS + 1) * SPELL_MS, SPELL_MS):
         at_ms = slot_ms + rng.randrange(-20_000, 20_000)

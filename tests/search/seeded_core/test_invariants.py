@@ -18,6 +18,7 @@ from tests.search.seeded_core.branches import BRANCHES
 from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.generator import MIN_SLOTS, make_plan
 from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
+from tests.search.seeded_core.slow_store import SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS
 from tests.search.seeded_core.store import RecordingStore
 from tests.search.seeded_core.timeline import format_timeline
 from tests.support.harness import START_MS, StoreClock, World
@@ -26,6 +27,7 @@ from tests.support.tiers import slow_except
 
 DEFAULT_SEEDS = 4
 LONG_SEEDS = 160
+SLOW_SEEDS = 12
 PARTS = 4
 """Long searches are split, so that they can run in parallel."""
 
@@ -43,6 +45,20 @@ def assert_pairs_pass(first, step):
 @pytest.mark.parametrize("seed", slow_except(range(DEFAULT_SEEDS), 0, 1))
 def test_invariants_hold(seed):
     assert_seed_passes(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [SLOW_PLAN_SEEDS[1], SLOWED_DOWN_SEEDS[0]])
+def test_invariants_hold_on_a_slow_store(seed):
+    assert_seed_passes(seed)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seeds", [SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS], ids=["default lease", "short leases"])
+def test_invariants_hold_on_a_slow_store_with_more_seeds(seeds, effort):
+    for seed in seeds[: SLOW_SEEDS * effort]:
+        assert_seed_passes(seed)
 
 
 @pytest.mark.release

@@ -104,4 +104,7 @@ INVARIANTS = {
     "that of the lost slots.",
     "L26": "A one-off with later tries succeeds, or is listed after its last try or an interruption. One repair then "
     "does its work.",
+    "L27": "While the store takes up to three seconds to answer, a dead run is taken over, or an alert reports it.",
+    "L28": "On such a store, jobs keep starting, and a healthy runner with the default lease keeps that lease.",
+    "L29": "On such a store, a problem sends one alert, and no instance reports an outage.",
 }

@@ -72,7 +72,7 @@ def _lost_leases(day, job):
 
 
 def _excess_alerts(day):
-    """Describe each alert about an outage, and each repeated alert. An instance that is being stopped sends in doubt."""
+    """Describe each alert about an outage, and each repeated alert. A stopping instance sends in doubt."""
     by_subject = defaultdict(list)
     for alert in day.entries("alert"):
         if alert.subject == OUTAGE_ALERT:

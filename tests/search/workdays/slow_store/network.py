@@ -29,7 +29,7 @@ class SlowWorld(World):
     def answered_ms(self, sent_ms, rng):
         """Return when the store executes a request, and when its reply arrives."""
         spell = self.spell
-        reply_ms = (spell and spell.reply_ms or QUICK_REPLY_MS) * rng.uniform(0.8, 1)
+        reply_ms = max(QUICK_REPLY_MS, spell.reply_ms if spell else 0) * rng.uniform(0.8, 1)
         executed_ms = sent_ms + reply_ms / 2
         if spell and spell.pause_ms:
             paused_for_ms = (executed_ms - spell.at_ms) % (spell.pause_ms + spell.gap_ms)
