@@ -14,7 +14,7 @@ from leaselib._housekeeping.scan import BATCH_SIZE, START, Scan, Walk
 from leaselib._model.decoding import skip_invalid
 from leaselib._model.entries import EntryKind, InstanceInfo, RunKey, short_digest
 from leaselib._model.fleet import Fleet, holders_of, is_registering
-from leaselib._model.metadata import REQUEST_KEY_PREFIX
+from leaselib._model.metadata import MetadataChanges, removal, request_change
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, hiding, newest_registration, registrations_of
 from leaselib._model.requests import PutEntry
@@ -41,7 +41,7 @@ def clean_up(scan: Scan) -> None:
             step(scan)
 
 
-def _rewind(job: DefinedJob, now_ms: int) -> dict[str, object]:
+def _rewind(job: DefinedJob, now_ms: int) -> MetadataChanges:
     """Return the change that moves a job's due time back, if that time skips slots of the schedule in force.
 
     Suppose that a deploy changes a job from daily to hourly, and an old instance makes one more claim. That claim sets
@@ -98,13 +98,13 @@ def _digest_of_circumstances(fleet: Fleet, now_ms: int) -> str:
 
 
 def _tidy(scan: Scan, names: list[str]) -> None:
-    updates: list[tuple[DefinedJob, dict[str, object]]] = []
+    updates: list[tuple[DefinedJob, MetadataChanges]] = []
     for job in scan.read(names, refresh_fleet=True):
         if job.dropped or _has_lost_all_holders(job):
             changes = hiding(job.state.metadata, scan.now_ms)
         else:
             obsolete_keys = _obsolete_registrations(job, scan.fleet, scan.now_ms)
-            changes = _rewind(job, scan.now_ms) | dict.fromkeys(obsolete_keys)  # A value of None deletes a key.
+            changes = _rewind(job, scan.now_ms) | removal(obsolete_keys)
         updates.append((job, changes))
     scan.update(updates)
 
@@ -143,13 +143,12 @@ def _delete_old_requests(scan: Scan) -> None:
     """Dispose of the run requests of callers that did not wait for the result. Instances close the queued ones."""
     cutoff_ms = scan.now_ms - RETENTION_MS
     for names in Walk(scan, "requested", START):
-        updates: list[tuple[DefinedJob, dict[str, object]]] = []
+        updates: list[tuple[DefinedJob, MetadataChanges]] = []
         for job in scan.read(names):
-            changes: dict[str, object] = {
-                REQUEST_KEY_PREFIX + request_id: after_caller_left(request.slot_ms, request.rerun_of_ms)
-                for request_id, request in job.state.facts.run_requests.items()
-                if request.deadline_ms < cutoff_ms
-            }
+            changes: MetadataChanges = {}
+            for request_id, request in job.state.facts.run_requests.items():
+                if request.deadline_ms < cutoff_ms:
+                    changes |= request_change(request_id, after_caller_left(request.slot_ms, request.rerun_of_ms))
             updates.append((job, changes))
         scan.update(updates)
 

@@ -19,7 +19,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from leaselib._model import rules, run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, LaterTry
+from leaselib._model.metadata import LAST_REQUEST_KEY, LaterTry, MetadataChanges, removal
 from leaselib._model.records import JobState, RunRecord
 from leaselib._model.slots import schedule_of, schedule_of_run
 from leaselib.schedules import At, Schedule
@@ -152,16 +152,16 @@ def _rules_out_a_try(state: JobState, run: RunRecord, *, wants_try: bool) -> boo
     return not wants_try and rules.holds(current, run.token)
 
 
-def storing(state: JobState, failed_ms: int, policy: RetryPolicy, now_ms: int) -> dict[str, object]:
+def storing(state: JobState, failed_ms: int, policy: RetryPolicy, now_ms: int) -> MetadataChanges:
     """Return the changes that make a job due for the try after that of the slot `failed_ms`."""
     number = number_of(state, failed_ms)
     slot_ms = max(now_ms, failed_ms) + policy.delay_after_ms(number)
-    changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))  # They would repeat the work.
-    changes.update(due=slot_ms, expires=None, retry=list(LaterTry(failed_ms, slot_ms, number + 1, policy.tries)))
+    changes = removal(run_requests.queued(state, now_ms))  # They would repeat the work.
+    changes |= {"due": slot_ms, "expires": None, "retry": list(LaterTry(failed_ms, slot_ms, number + 1, policy.tries))}
     return changes
 
 
-def withdrawal(state: JobState, now_ms: int) -> dict[str, object]:
+def withdrawal(state: JobState, now_ms: int) -> MetadataChanges:
     """Return the changes that finish a job instead of running its waiting try."""
     return {"due": None, "expires": now_ms + (state.facts.retention_ms or 0), "retry": None}
 

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from leaselib._model import registry
 from leaselib._model.job_facts import JobFacts
-from leaselib._model.metadata import Pause
+from leaselib._model.metadata import MetadataChanges, Pause
 from leaselib._operations.updates import Change
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
@@ -18,8 +17,10 @@ from leaselib._util.formatting import format_iso
 
 def plan_pause(facts: JobFacts, pause: Pause) -> Change:
     """Return the change that replaces a job's pause, even with a shorter one."""
-    listed = registry.LISTED if facts.is_dropped else {}  # A paused job is never hidden.
-    return Change({**pause_changes(pause), **_paused_from_change(facts, pause), **listed}, facts.expected("removed"))
+    changes = pause_changes(pause) | _paused_from_change(facts, pause)
+    if facts.is_dropped:  # A paused job is never hidden.
+        changes |= {"removed": None, "expires": None}
+    return Change(changes, facts.expected("removed"))
 
 
 def describe_shortened_pause(earlier: Iterable[Pause | None], pause: Pause) -> str | None:
@@ -67,17 +68,17 @@ def plan_resume(facts: JobFacts, ended: Pause, *, bulk_only: bool) -> Change | N
     return Change(pause_changes(remaining or ended), facts.expected("paused"))
 
 
-def pause_changes(pause: Pause) -> dict[str, object]:
+def pause_changes(pause: Pause) -> MetadataChanges:
     """Return the metadata changes that store a job's own pause, or its end."""
     return {"paused": list(pause), "bulk_pause": None}
 
 
-def bulk_pause_changes(pause: Pause, own: Pause | None) -> dict[str, object]:
+def bulk_pause_changes(pause: Pause, own: Pause | None) -> MetadataChanges:
     """Return the metadata changes that store a pause of all jobs, and the job's own pause that it replaces."""
     return {"paused": list(pause), "bulk_pause": [pause.since_ms, *(own or ())]}
 
 
-def _paused_from_change(facts: JobFacts, pause: Pause) -> dict[str, object]:
+def _paused_from_change(facts: JobFacts, pause: Pause) -> MetadataChanges:
     """Return the change that notes when a pause begins, unless it continues one that is in force."""
     return {} if facts.active_pause(pause.since_ms) else {"paused_from": pause.since_ms}
 

@@ -15,6 +15,7 @@ from leaselib._core.state.attempt import ActiveAttempt, AttemptState
 from leaselib._model import later_tries
 from leaselib._model.exception_text import Failure
 from leaselib._model.later_tries import Step
+from leaselib._model.metadata import MetadataChanges
 from leaselib._model.missing import edits
 from leaselib._model.records import JobState, truncate_error
 from leaselib._model.requests import GetJobStates, UpdateJobMetadata
@@ -56,7 +57,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
             self._update_and_read_again(state, step, self._shard.store_ms(now_ms))
 
     def _update_and_read_again(self, state: JobState, step: Step, store_ms: int) -> None:
-        changes: dict[str, object] = {}
+        changes: MetadataChanges = {}
         if step is Step.STORE_TRY:
             assert self._policy is not None
             changes = later_tries.storing(state, self._run.slot_ms, self._policy, store_ms)

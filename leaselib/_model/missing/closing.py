@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from leaselib._model import rules
+from leaselib._model.metadata import MetadataChanges
 from leaselib._model.missing import ranges
 from leaselib._model.records import JobState, RunRecord
 
@@ -38,7 +39,7 @@ class _Failure(NamedTuple):
 
 def close_failures(
     state: JobState, runs: Mapping[int, RunRecord], done_slots: set[int], *, extra_runs_before_ms: int
-) -> dict[str, object]:
+) -> MetadataChanges:
     """Return the changes that drop the failures of slots that are done, of old extra runs and of redundant reruns."""
     closed_slots = set(done_slots)
     for extra_run in runs.values():
@@ -51,7 +52,7 @@ def close_failures(
     if kept == listed:
         return {}
 
-    changes: dict[str, object] = {"failures": [failure.run_ms for failure in kept] or None}
+    changes: MetadataChanges = {"failures": [failure.run_ms for failure in kept] or None}
     is_last_failure_closed = listed[-1].original_ms in closed_slots
     last_done_ms = max(done_slots, default=rules.MIN_TIME_MS)
     has_later_failure = any(failure.original_ms >= last_done_ms for failure in kept)

@@ -14,6 +14,7 @@ All calls of a function without `ctx` are alike, so a repair requests one rerun 
 from __future__ import annotations
 
 from leaselib._model import later_tries, rules, run_requests
+from leaselib._model.metadata import MetadataChanges, removal
 from leaselib._model.missing import ranges
 from leaselib._model.missing.kinds import is_repaired_by_one_run
 from leaselib._model.records import IMPORT_RUNNER, JobState, RunRecord
@@ -22,7 +23,7 @@ from leaselib._model.slots import schedule_of
 from leaselib.schedules import At
 
 
-def cover(state: JobState, run: RunRecord | None, *, covers_missed: bool) -> dict[str, object]:
+def cover(state: JobState, run: RunRecord | None, *, covers_missed: bool) -> MetadataChanges:
     """Return the changes that drop the lost slots and queued reruns whose work a run has done besides its own."""
     if run is None or run.status != "success":
         return {}
@@ -52,7 +53,7 @@ def done_until_ms(success: RunRecord) -> int:
     return max(success.slot_ms, success.start_of_attempt_ms(success.attempt))  # Slots may have been lost before that.
 
 
-def cover_all_before(state: JobState, until_ms: int) -> dict[str, object]:
+def cover_all_before(state: JobState, until_ms: int) -> MetadataChanges:
     """Return the changes that drop all missing work before a time."""
     covered = range(rules.MIN_TIME_MS, until_ms)
     changes = _drop_covered(state, covered, lost_times=covered)
@@ -76,7 +77,7 @@ def times_under_covers_missed(state: JobState, run: RunRecord | None) -> range:
 # One-offs
 
 
-def _cover_earlier_tries(state: JobState, success: RunRecord) -> dict[str, object]:
+def _cover_earlier_tries(state: JobState, success: RunRecord) -> MetadataChanges:
     covered = _times_of_earlier_tries(state, success)
     if not covered:
         return {}
@@ -99,7 +100,7 @@ def _times_of_earlier_tries(state: JobState, success: RunRecord) -> range:
 # All kinds of job
 
 
-def _drop_covered(state: JobState, covered: range, lost_times: range) -> dict[str, object]:
+def _drop_covered(state: JobState, covered: range, lost_times: range) -> MetadataChanges:
     """Return the changes that drop the ranges within `lost_times`, and the reruns and failures within `covered`."""
     kept = [entry for entry in state.facts.missing_ranges if entry.last_ms not in lost_times]
     changes = ranges.replace(state.facts, kept)
@@ -108,18 +109,18 @@ def _drop_covered(state: JobState, covered: range, lost_times: range) -> dict[st
     return changes
 
 
-def _drop_queued_reruns(state: JobState, covered: range) -> dict[str, object]:
-    changes: dict[str, object] = {}
+def _drop_queued_reruns(state: JobState, covered: range) -> MetadataChanges:
+    changes: MetadataChanges = {}
     for key, request in run_requests.queued(state, covered.stop).items():
         slot_ms = request.rerun_of_ms
         if slot_ms is None or slot_ms not in covered:
             continue
         if not ranges.contains(state, slot_ms):  # A slot that stays listed keeps its rerun.
-            changes[key] = None
+            changes |= removal([key])
     return changes
 
 
-def _drop_failures(state: JobState, covered: range) -> dict[str, object]:
+def _drop_failures(state: JobState, covered: range) -> MetadataChanges:
     if is_repaired_by_one_run(state):
         return {}  # `find_open_failures` sees that they are covered, so they can stay for their tracebacks.
     remaining = [slot_ms for slot_ms in state.facts.failure_slots if slot_ms not in covered]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from leaselib._model import rules, run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, LastSkip, MissingRange
+from leaselib._model.metadata import LAST_REQUEST_KEY, LastSkip, MetadataChanges, MissingRange, removal
 from leaselib._model.missing import closing, covering, failed_runs, ranges
 from leaselib._model.missing.review import Review
 from leaselib._model.missing.work import MissingWork
@@ -21,7 +21,7 @@ Target = int | Literal["lost", "failures"]
 """What to dismiss: one slot, all lost slots or all failed slots."""
 
 
-def guarded(state: JobState, changes: dict[str, object]) -> Change:
+def guarded(state: JobState, changes: MetadataChanges) -> Change:
     """Return an update that fails if a key which it writes has changed. `ranges.GUARD_KEY` stands for the ranges."""
     return Change(changes, state.facts.expected(*(key for key in changes if key != "lost")))
 
@@ -51,7 +51,7 @@ def dismiss(state: JobState, review: Review, target: Target, now_ms: int) -> tup
     return Change(changes, facts.expected(ranges.GUARD_KEY, "failures")), count
 
 
-def _dismiss_one_off(state: JobState, review: Review, last_try_ms: int) -> dict[str, object]:
+def _dismiss_one_off(state: JobState, review: Review, last_try_ms: int) -> MetadataChanges:
     """Dismiss all tries of a one-off, once the last one has failed or was lost."""
     if is_waiting_one_off(state) or any(not run.was_requested for run in state.unfinished):
         return {}  # No dismissal stops a try.
@@ -62,8 +62,8 @@ def _dismiss_one_off(state: JobState, review: Review, last_try_ms: int) -> dict[
 
 
 def _with_failures(
-    slots: set[int] | MissingWork, changes: dict[str, object], state: JobState, review: Review, open_slots: set[int]
-) -> dict[str, object]:
+    slots: set[int] | MissingWork, changes: MetadataChanges, state: JobState, review: Review, open_slots: set[int]
+) -> MetadataChanges:
     """Also drop the failed runs of dismissed slots. A lost slot whose rerun has failed would otherwise come back."""
     if open_slots and all(slot_ms in slots for slot_ms in open_slots):
         # None stays open. Drop all failures, or earlier tries of the same work would take their place.
@@ -72,20 +72,20 @@ def _with_failures(
     return changes | _close_failures(state, review, {slot_ms for slot_ms in failed_slots if slot_ms in slots})
 
 
-def _close_failures(state: JobState, review: Review, slots: set[int]) -> dict[str, object]:
+def _close_failures(state: JobState, review: Review, slots: set[int]) -> MetadataChanges:
     """Drop the failed runs of some slots. Failed extra runs go too, or the job would still count as failed."""
     runs = {run.slot_ms: run for run in review.failures}
     return closing.close_failures(state, runs, slots, extra_runs_before_ms=rules.MAX_TIME_MS) if slots else {}
 
 
-def _clear_failures(state: JobState, review: Review) -> dict[str, object]:
+def _clear_failures(state: JobState, review: Review) -> MetadataChanges:
     """Drop a job's failures. The cancelled rerun of a slot that stays listed remains, so that repairs leave it out."""
     held_slots = {slot_ms for slot_ms in review.cancelled_slots() if ranges.contains(state, slot_ms)}
     kept_runs = [run.slot_ms for run in review.failures if run.was_cancelled and run.rerun_of_ms in held_slots]
     return {"failures": kept_runs or None, "failed": None}
 
 
-def dismiss_until_success(state: JobState, review: Review) -> dict[str, object]:
+def dismiss_until_success(state: JobState, review: Review) -> MetadataChanges:
     """Dismiss the slots before the last success of a function without `ctx`, even if a rerun has failed since."""
     until_ms = review.done_until_ms
     changes = _close_failures(state, review, {run.original_ms for run in review.failures if run.original_ms < until_ms})
@@ -104,7 +104,7 @@ def forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> Change:
     Earlier slots stay listed. They are from a time when the job recurred.
     """
     facts = state.facts
-    changes: dict[str, object] = dict.fromkeys(run_requests.queued(state, now_ms))
+    changes = removal(run_requests.queued(state, now_ms))
     if facts.due_ms is None:  # Otherwise it has been neither started nor lost.
         changes |= ranges.replace(facts, [entry for entry in facts.missing_ranges if entry.first_ms < slot_ms])
         earlier_failures = [failed_ms for failed_ms in facts.failure_slots if failed_ms < slot_ms]
@@ -113,12 +113,12 @@ def forget_one_off(state: JobState, slot_ms: int, now_ms: int) -> Change:
     return Change(changes, facts.expected(ranges.GUARD_KEY, LAST_REQUEST_KEY))
 
 
-def count_as_failed(is_failed: bool) -> dict[str, object]:
+def count_as_failed(is_failed: bool) -> MetadataChanges:
     """Set whether a job counts as failed. One that is waiting for a later try does not."""
     return {"failed": is_failed or None}
 
 
-def record_failure_of_old_release(state: JobState) -> dict[str, object]:
+def record_failure_of_old_release(state: JobState) -> MetadataChanges:
     """List the newest run if it failed under a release that did not record outcomes."""
     if not failed_runs.has_unrecorded_failure(state):
         return {}
@@ -127,11 +127,11 @@ def record_failure_of_old_release(state: JobState) -> dict[str, object]:
 
 def restore(
     failures: list[int], entries: Sequence[MissingRange], skip: LastSkip | None, done_until_ms: int | None
-) -> dict[str, object]:
+) -> MetadataChanges:
     """Give an imported job the missing work that it had in the old store."""
-    changes: dict[str, object] = {"failures": failures[-rules.MAX_KEPT_FAILURES :] or None, "done_until": done_until_ms}
+    changes: MetadataChanges = {"failures": failures[-rules.MAX_KEPT_FAILURES :] or None, "done_until": done_until_ms}
     if skip is not None:
         changes["skipped"] = list(skip)
     if entries:
-        changes.update(lost=[entry.to_json() for entry in entries], lost_at=entries[-1].last_ms)
+        changes |= {"lost": [entry.to_json() for entry in entries], "lost_at": entries[-1].last_ms}
     return changes

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from leaselib._model import later_tries, rules, run_requests
-from leaselib._model.metadata import CANCELLED, MAX_SKIP_COUNT
+from leaselib._model.metadata import CANCELLED, MAX_SKIP_COUNT, MetadataChanges
 from leaselib._model.missing import ranges, texts
 from leaselib._model.missing.failed_runs import counts_as_failed, missed_last_slot_ms
 from leaselib._model.missing.kinds import is_one_off, is_repaired_by_one_run
@@ -33,7 +33,7 @@ class Review(NamedTuple):
     state: JobState
     failures: list[RunRecord]
     open_failures: list[RunRecord]
-    changes: dict[str, object]
+    changes: MetadataChanges
     done_until_ms: int = rules.MIN_TIME_MS
 
     def work(self, now_ms: int, part: Part = "all") -> MissingWork:

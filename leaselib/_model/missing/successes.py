@@ -8,7 +8,7 @@ An instance passes its job's schedule as `custom_schedule`, because a custom one
 from __future__ import annotations
 
 from leaselib._model import rules, run_requests
-from leaselib._model.metadata import REPAIRED
+from leaselib._model.metadata import REPAIRED, MetadataChanges, removal
 from leaselib._model.missing import closing, ranges
 from leaselib._model.missing.covering import cover, cover_all_before, done_until_ms, serves_single_call
 from leaselib._model.missing.kinds import WorkKind, has_covers_missed
@@ -18,29 +18,29 @@ from leaselib._model.rules.jobs import with_changes
 from leaselib.schedules import Schedule
 
 
-def record_successes(state: JobState, runs: KnownRuns, custom_schedule: Schedule | None) -> dict[str, object]:
+def record_successes(state: JobState, runs: KnownRuns, custom_schedule: Schedule | None) -> MetadataChanges:
     """Return the changes that take the work of these runs off the list, and delete the requests that have ended."""
     changes = _unlist_own_slots(state, runs, custom_schedule)
     for key, request in run_requests.ended(state).items():
         if request.is_queued:  # A caller that waits removes its own request.
-            changes[key] = None
+            changes |= removal([key])
     if runs.last_success is not None:
         changes |= _unlist_covered_slots(runs.last_success, before=state, after=with_changes(state, changes))
     return changes
 
 
-def _unlist_covered_slots(success: RunRecord, *, before: JobState, after: JobState) -> dict[str, object]:
+def _unlist_covered_slots(success: RunRecord, *, before: JobState, after: JobState) -> MetadataChanges:
     """Return what a success covers, given the job before and after its ended requests were deleted.
 
     Only its request identifies a single call, so `cover` cannot see one that has ended. `before` still shows it.
     """
-    changes: dict[str, object] = {}
+    changes: MetadataChanges = {}
     if serves_single_call(before, success):
         changes = cover_all_before(after, done_until_ms(success))
     return changes | cover(with_changes(after, changes), success, covers_missed=has_covers_missed(before))
 
 
-def _unlist_own_slots(state: JobState, runs: KnownRuns, custom_schedule: Schedule | None) -> dict[str, object]:
+def _unlist_own_slots(state: JobState, runs: KnownRuns, custom_schedule: Schedule | None) -> MetadataChanges:
     """Return the changes to the three places that can list a slot: the ranges, the last skip and the failures."""
     repaired_slots = _slots_repaired_on_request(state, runs)
     changes = ranges.remove(state, repaired_slots, custom_schedule)
@@ -89,13 +89,13 @@ def ended_reruns(state: JobState) -> list[tuple[int, int]]:
 
 def record_late_success(
     state: JobState, run: RunRecord, custom_schedule: Schedule | None, kind: WorkKind
-) -> dict[str, object]:
+) -> MetadataChanges:
     """Return the changes that give a closed run the effects of a success, because its handler has finished."""
     done_slots = {run.original_ms}
     changes = closing.close_failures(state, {run.slot_ms: run}, done_slots, extra_runs_before_ms=rules.MIN_TIME_MS)
     for key, request in run_requests.queued(state, run.slot_ms).items():
         if request.rerun_of_ms == run.original_ms:
-            changes[key] = None  # It would repeat the work.
+            changes |= removal([key])  # It would repeat the work.
     changes |= ranges.remove(state, done_slots, custom_schedule)
     success = run._replace(status="success")
     changes |= cover(with_changes(state, changes), success, covers_missed=kind == "covers-missed")

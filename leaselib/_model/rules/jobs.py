@@ -11,11 +11,12 @@ from collections.abc import Mapping, Sequence
 
 from leaselib._model.enums import Outcome
 from leaselib._model.metadata import (
-    REQUEST_KEY_PREFIX,
     LastSkip,
+    MetadataChanges,
     last_local_time_of,
     last_skip_of,
     pause_of,
+    request_change,
     run_requests_of,
     schedule_override_of,
 )
@@ -129,7 +130,7 @@ def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecor
         job = update_metadata(job, {"removed": None, "expires": None})
     if request.request_id is not None:
         consumed = run_requests_of(job.metadata)[request.request_id]._replace(slot_ms=request.slot_ms)
-        job = update_metadata(job, {REQUEST_KEY_PREFIX + request.request_id: consumed.to_json()})
+        job = update_metadata(job, request_change(request.request_id, consumed))
     metadata = job.metadata
     if "skipped" in metadata:
         skip = current_skip(job, now_ms)
@@ -200,7 +201,7 @@ def record_end(job: JobRecord, run: RunRecord, failed_runs: Sequence[RunRecord] 
 
 def record_due(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
     """Return the job with its due time moved past the claimed slot. A stored job expires after its last slot."""
-    changes = {"due": request.next_slot_ms}
+    changes: MetadataChanges = {"due": request.next_slot_ms}
     if "retention" in job.metadata and request.is_one_off:
         changes["expires"] = now_ms + job.metadata["retention"]
     return update_metadata(job, changes)
@@ -211,7 +212,7 @@ def has_expected_values(job: JobRecord, expected: Mapping[str, object]) -> bool:
     return all(job.metadata.get(key) == value for key, value in expected.items())
 
 
-def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
+def update_metadata(job: JobRecord, changes: MetadataChanges) -> JobRecord:
     """Return the job with the changes merged into its metadata. A value of None removes its key."""
     metadata = {**job.metadata, **changes}
     if None in metadata.values():
@@ -219,7 +220,7 @@ def update_metadata(job: JobRecord, changes: Mapping[str, object]) -> JobRecord:
     return JobRecord(job.fence, job.floor_ms, job.ended, metadata)  # type: ignore[arg-type]
 
 
-def with_changes(state: JobState, changes: Mapping[str, object]) -> JobState:
+def with_changes(state: JobState, changes: MetadataChanges) -> JobState:
     """Return a copy of a job's state as it would be after a metadata update."""
     return state._replace(metadata=update_metadata(JobRecord(metadata=state.metadata), changes).metadata)
 

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 
 from leaselib._model import run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest
+from leaselib._model.metadata import LAST_REQUEST_KEY, MetadataChanges, RunRequest, request_change
 from leaselib._model.records import JobState, RunRecord
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.requests import GetRun, Ping, UpdateJobMetadata
@@ -87,10 +87,9 @@ class TakeoverWait:
 
     def await_takeover(self, request_id: str, repaired_slot_ms: int | None = None) -> None:
         """Wait until the run is continued or closed, or the time is up. Its success also repairs `repaired_slot_ms`."""
-        key = REQUEST_KEY_PREFIX + request_id
         request = RunRequest(self._deadline_ms, self.run.slot_ms, repaired_slot_ms)
         try:
-            self._update({key: request.to_json(), LAST_REQUEST_KEY: request_id})
+            self._update(request_change(request_id, request) | {LAST_REQUEST_KEY: request_id})
             while self.run.status == "running" and not self.is_continued:
                 if not self._poll():
                     break
@@ -99,7 +98,7 @@ class TakeoverWait:
             if self.is_continued:
                 replacement = run_requests.after_caller_left(self.run.slot_ms, repaired_slot_ms)
             with suppress(StoreError):  # Housekeeping disposes of old requests.
-                self._update({key: replacement})
+                self._update(request_change(request_id, replacement))
 
     def await_end(self) -> None:
         """Wait until the run has ended, or the time is up."""
@@ -129,5 +128,5 @@ class TakeoverWait:
     def _now_ms(self) -> int:
         return to_ms(self._store.send_request(Ping(), self._timeout).now)
 
-    def _update(self, changes: dict[str, object]) -> None:
+    def _update(self, changes: MetadataChanges) -> None:
         self._store.send_request(UpdateJobMetadata.of(self.run.job, changes), self._timeout)

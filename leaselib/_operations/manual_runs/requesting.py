@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from leaselib._model import run_requests
-from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest
+from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX, RunRequest, removal, request_change
 from leaselib._model.records import JobState
 from leaselib._model.requests import Ping, UpdateJobMetadata
 from leaselib._model.views import Run
@@ -71,7 +71,7 @@ class Requester:
         return self._collect(job, request_id, request, slot_ms)
 
     def _submit(self, state: JobState, request_id: str, request: RunRequest, wait: CallerWait, check: Check) -> None:
-        changes = {REQUEST_KEY_PREFIX + request_id: request.to_json(), LAST_REQUEST_KEY: request_id}
+        changes = request_change(request_id, request) | {LAST_REQUEST_KEY: request_id}
         while request_id not in state.facts.run_requests:  # A resent update fails, but the first has applied.
             update = UpdateJobMetadata.of(state.job, changes, state.facts.expected(LAST_REQUEST_KEY))
             (is_stored,) = send_all(self._store, [update], self._timeout, None)
@@ -100,7 +100,7 @@ class Requester:
     def _withdraw(self, job: str, request_id: str, request: RunRequest, *, in_flight: bool) -> int | None:
         """Delete a request unless it has started a run. Return the slot of that run."""
         key = REQUEST_KEY_PREFIX + request_id
-        update = UpdateJobMetadata.of(job, {key: None}, {key: request.to_json()})
+        update = UpdateJobMetadata.of(job, removal([key]), {key: request.to_json()})
         try:
             if in_flight:  # Make the condition of the submission fail, in case it reaches the store later.
                 self._store.send_request(UpdateJobMetadata.of(job, {LAST_REQUEST_KEY: key}), self._timeout)
@@ -118,7 +118,7 @@ class Requester:
         """Dispose of a consumed request and return its run."""
         slot = from_ms(slot_ms)
         started = f"Job {job!r} has started (slot {format_iso(slot)})"
-        changes = {REQUEST_KEY_PREFIX + request_id: run_requests.after_caller_left(slot_ms, request.rerun_of_ms)}
+        changes = request_change(request_id, run_requests.after_caller_left(slot_ms, request.rerun_of_ms))
         with suppress(StoreError):  # Housekeeping does the same to old requests.
             self._store.send_request(UpdateJobMetadata.of(job, changes), self._timeout)
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from leaselib._model import later_tries
+from leaselib._model.metadata import MetadataChanges
 from leaselib._model.missing import edits
 from leaselib._model.missing.kinds import is_one_off
 from leaselib._model.records import JobState
@@ -26,7 +27,7 @@ def withdraw_next_tries(store: Storage, cancelled: Sequence[Run], timeout: float
     def plan(state: JobState, now_ms: int) -> Change | None:
         if not state.facts.is_stored or not is_one_off(state):
             return None
-        changes: dict[str, object] = {"version": new_version()}  # The store then refuses a try that is on its way.
+        changes: MetadataChanges = {"version": new_version()}  # The store then refuses a try that is on its way.
         later = later_tries.waiting_try(state)
         if later is not None and (state.job, later.failed_ms) in runs:
             changes |= later_tries.withdrawal(state, now_ms) | edits.count_as_failed(True)

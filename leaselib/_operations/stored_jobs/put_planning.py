@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from leaselib._model import later_tries, registry
 from leaselib._model.decoding import DECODE_ERRORS
-from leaselib._model.metadata import LAST_REQUEST_KEY, REQUEST_KEY_PREFIX
+from leaselib._model.metadata import LAST_REQUEST_KEY, MetadataChanges, removal, request_change
 from leaselib._model.missing import edits
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, STORED_DEFINITION_KEY, StoredDefinition
@@ -46,7 +46,7 @@ def plan_put(
     schedule = schedule or parse_schedule(definition.schedule)
     max_late_ms = round(definition.options.get("max_late", registry.DEFAULT_MAX_LATE_MS / 1000) * 1000)
     overdue_after_ms = max_late_ms + registry.OVERDUE_GRACE_MS
-    changes: dict[str, object] = {
+    changes: MetadataChanges = {
         STORED_DEFINITION_KEY: definition.encode(),
         "version": version,
         "handler": definition.handler,
@@ -55,21 +55,20 @@ def plan_put(
         "removed": None,
     }
     if not facts.is_stored:
-        for key in state.metadata:
-            if key in _OUTCOME_KEYS or key.startswith(REGISTRATION_KEY_PREFIX):
-                changes[key] = None
+        stale = [key for key in state.metadata if key in _OUTCOME_KEYS or key.startswith(REGISTRATION_KEY_PREFIX)]
+        changes |= removal(stale)
 
     old_schedule = None if old is None else old.schedule
     has_new_schedule = old_schedule != definition.schedule
     if has_new_schedule and isinstance(schedule, At) and _has_run_for(state, schedule.slot_ms):
         # It stays finished. If it were due, `max_late` could list it as lost, and a repair would repeat its work.
-        changes.update(since=now_ms, due=None, expires=now_ms + retention_ms, schedule=None)
+        changes |= {"since": now_ms, "due": None, "expires": now_ms + retention_ms, "schedule": None}
     elif has_new_schedule:
         due_ms = shared_due_ms(old_schedule, facts.due_ms, schedule, now_ms)
         if due_ms is None:
             due_ms = _first_slot_ms(schedule, state, now_ms)
             changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
-        changes.update(since=now_ms, due=due_ms, expires=None, schedule=None)
+        changes |= {"since": now_ms, "due": due_ms, "expires": None, "schedule": None}
     elif facts.expires_ms is not None:  # The job has finished, and the edit starts its retention anew.
         changes["expires"] = now_ms + retention_ms
 
@@ -107,10 +106,10 @@ def plan_delete(state: JobState, now_ms: int) -> Change | None:
     """Return the change that deletes a stored job, or None if there is no such job."""
     if not state.facts.is_stored:
         return None
-    changes = {**registry.deletion(state.metadata, now_ms), "paused": None, "schedule": None}
+    changes = registry.deletion(state.metadata, now_ms) | {"paused": None, "schedule": None}
     for request_id, request in state.facts.run_requests.items():
         if request.slot_ms is None or request.is_queued:  # It would affect a later job of the same name.
-            changes[REQUEST_KEY_PREFIX + request_id] = None
+            changes |= request_change(request_id, None)
     return Change(changes, state.facts.expected("version", LAST_REQUEST_KEY))
 
 

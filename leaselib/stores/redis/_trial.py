@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import closing
 from dataclasses import replace
 from typing import Any
@@ -57,10 +58,10 @@ class _Trial:
     def _store(self, slot_ms: int) -> None:
         job = self._job
         metadata = {"version": "1", "handler": "trial", "since": slot_ms, "due": slot_ms, "sample": [None, "é", None]}
-        creation = requests.UpdateJobMetadata.of(job, {**metadata, "obsolete": 1}, expected={"version": None})
+        creation = requests.UpdateJobMetadata(job, json.dumps({**metadata, "obsolete": 1}), '{"version": null}')
         _require(self._send(creation), "store a job")
         _require(not self._send(creation), "refuse a conflicting edit")
-        self._send(requests.UpdateJobMetadata.of(job, {"obsolete": None}))
+        self._send(requests.UpdateJobMetadata(job, '{"obsolete": null}'))
         (state,) = self._send(requests.GetJobStates((job,), 1))
         if isinstance(state, StoreError):
             raise state

@@ -31,7 +31,7 @@ def test_each_request_is_in_one_stage_and_waiting_callers_go_first():
 
 
 def test_only_a_started_rerun_outlives_its_caller():
-    assert run_requests.after_caller_left(20, 1) == [QUEUED_DEADLINE_MS, 20, 1]
+    assert run_requests.after_caller_left(20, 1) == (QUEUED_DEADLINE_MS, 20, 1)
     assert run_requests.after_caller_left(20, None) is None
     assert run_requests.after_caller_left(None, 1) is None
 
