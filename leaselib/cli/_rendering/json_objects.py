@@ -21,6 +21,10 @@ from leaselib.stores import Store, mask_url
 JsonObject = dict[str, Any]
 
 DEFAULT_FORMER_INSTANCES = 20
+_OMITTED_JOB_FIELDS = (
+    *("name", "progress", "blocked_on"),  # Other keys have these.
+    *("steered_ms", "defined_at", "failures", "removed", "expires", "lost_at", "waiting_one_off"),  # Not in the text.
+)
 
 
 def encode_view(view: Any, *omitted: str) -> JsonObject:
@@ -98,36 +102,21 @@ def _encode_job(job: JobView, now: datetime, *, tokens: bool) -> JsonObject:
     def encode(run: Run) -> JsonObject:
         return encode_run(run, now, job.progress.get(run.slot), tokens=tokens)
 
-    return {
+    return encode_view(job, *_OMITTED_JOB_FIELDS) | {
         "job": job.name,
-        "schedule": job.schedule,
-        "next": job.next,
-        "overdue": job.overdue,
-        "overdue_since": job.overdue_since,
         "versions": [encode_view(definition) for definition in job.versions],
         "last": encode(job.last) if job.last else None,
         "unfinished": [encode(run) for run in job.unfinished],
         "counts": {status: job.counts.get(status, 0) for status in ("running", "success", "failed", "interrupted")},
+        "counted": sum(job.counts.values()),
         "skipped": encode_optional_view(job.skipped),
         "paused": encode_optional_view(job.paused),
+        "handler_paused": encode_optional_view(job.handler_paused),
         "rescheduled": encode_optional_view(job.rescheduled),
-        "error": job.error,
-        "counted": sum(job.counts.values()),
-        "failed": job.failed,
-        "blocked_since": job.blocked_since,
         "hung_on": job.hung_on,
         "definitions_differ": job.definitions_differ,
-        "handler": job.handler,
-        "kwargs": job.kwargs,
         "handler_missing": job.handler_missing,
-        "finished": job.finished,
-        "last_error": job.last_error,
-        "overdue_cause": job.overdue_cause,
         "lost": encode_lost(job),
-        "failed_slots": job.failed_slots,
-        "needs_rerun": job.needs_rerun,
-        "queued_reruns": job.queued_reruns,
-        "handler_paused": encode_optional_view(job.handler_paused),
     }
 
 

@@ -1,14 +1,20 @@
 """A snapshot of the keys in `--json` output. Scripts depend on them, so keys may be added but never renamed."""
 
+import inspect
 import json
+import re
 from contextlib import closing
+from dataclasses import fields
 from datetime import timedelta
 
 import pytest
 
 from leaselib import At, SQLiteStore
+from leaselib._monitoring import display
+from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.cli import main
+from leaselib.cli._rendering import describe, status_report
 from tests.support.instance_info import register_instance
 
 RUN = (
@@ -22,7 +28,8 @@ STATUS = (
 JOB = (
     "job schedule next overdue overdue_since versions last unfinished counts skipped paused rescheduled error counted "
     "failed blocked_since hung_on definitions_differ handler kwargs handler_missing finished "
-    "last_error overdue_cause lost failed_slots needs_rerun queued_reruns handler_paused"
+    "last_error overdue_cause lost failed_slots needs_rerun queued_reruns handler_paused "
+    "state next_try max_tries hung_calls_on unrunnable missed covers_missed failed_slots_capped"
 )
 INSTANCE = "name version workers since seen alive jobs handlers stopped busy_workers hung blocked"
 OVERRIDE = "since by why until schedule"
@@ -96,3 +103,12 @@ def test_json_keys_match_snapshot(command_line, url, capsys):
         for key in path.split():
             value = value[key][0] if isinstance(value[key], list) else value[key]
         assert set(value) == set(keys.split()), path
+
+
+def test_status_json_has_each_field_that_its_text_shows(url, capsys):
+    main(["status", url, "--json"])
+    keys = set(json.loads(capsys.readouterr().out)["jobs"][0])
+    source = "".join(inspect.getsource(module) for module in (status_report, describe, display))
+    shown = set(re.findall(r"\bjob\.(\w+)", source)) & {field.name for field in fields(JobView)}
+    assert "next_try" in shown
+    assert shown - keys == {"name", "progress"}  # The first is the key "job", and the second is part of each run.
