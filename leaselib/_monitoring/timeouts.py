@@ -51,11 +51,11 @@ def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[dateti
     end = attempt.ended_at or now
     lease = timedelta(seconds=run.lease)
     if attempt.outcome == "expired":
-        return end - lease, False
+        return end - lease, False  # It lapsed one lease after its last heartbeat.
     was_cancelled = attempt.outcome == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
     may_not_have_returned = was_cancelled or attempt.outcome in (None, "interrupted")
-    if may_not_have_returned and end >= run.lease_end:
+    if may_not_have_returned and end >= run.lease_end:  # The lease ended first, so `end` says nothing about the call.
         if run.released:
-            return run.lease_end, True
+            return run.lease_end, True  # The runner ended the lease itself, to hand the run over.
         return run.lease_end - lease, False  # This is the time of the last heartbeat.
-    return end, attempt.outcome is not None
+    return end, attempt.outcome is not None  # The runner has reported the outcome, or still holds the lease.

@@ -52,9 +52,9 @@ def does_requested_work(state: JobState, run: RunRecord, rerun_of_ms: int | None
     if run.original_ms == rerun_of_ms:
         return True
     if _has_former_arguments(state, run):
-        return False
+        return False  # It continues with those, but the caller expects a call with the current ones.
     repeats_extra_run = rerun_of_ms is None and run.is_extra
-    return has_no_context or repeats_extra_run
+    return has_no_context or repeats_extra_run  # All calls without `ctx` are alike, and so are all extra runs.
 
 
 def _has_former_arguments(state: JobState, run: RunRecord) -> bool:

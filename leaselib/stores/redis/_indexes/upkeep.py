@@ -89,7 +89,7 @@ class ChangedJobs:
         """Record whether a job is in the job set. This overrides an earlier start."""
         with self._lock:
             if job in self._jobs:
-                self._jobs[job] = False
+                self._jobs[job] = False  # Still mark it as changed, but do not add it to the job set for that start.
             if not is_listed:
                 self._listed.discard(job)
             elif len(self._listed) < MAX_REMEMBERED_JOBS:
