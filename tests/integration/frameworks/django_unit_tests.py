@@ -309,7 +309,8 @@ def test_test_store_accepts_a_plain_connection(store):
 
 
 def test_write_commits_at_once_if_djangos_callbacks_are_unknown(store, caplog):
-    store.put_job("renewal", "remind", LATER, connection=class_of("django", on_commit=None, in_atomic_block=True)())
+    with transaction.atomic():
+        store.put_job("renewal", "remind", LATER, connection=class_of("django", on_commit=None, alias="default")())
     assert store.get_job("renewal")
     assert "With this version of Django" in caplog.text
 
