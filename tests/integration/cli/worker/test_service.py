@@ -1,5 +1,6 @@
 """How the `worker` commands and `cron` stop."""
 
+import logging
 import sys
 import threading
 from types import SimpleNamespace
@@ -9,7 +10,7 @@ import pytest
 
 from leaselib import Scheduler
 from leaselib._process import shutdown
-from leaselib.cli._worker import forced_exit
+from leaselib.cli._worker import forced_exit, service
 from leaselib.cli._worker.service import MAX_ANNOUNCED_JOBS, _announce_wait
 
 
@@ -20,6 +21,16 @@ def attempt(job, *, hung=False):
 def test_stop_before_the_start_announces_no_wait(capsys):
     _announce_wait(Scheduler("memory://"))
     assert capsys.readouterr().err == ""
+
+
+def test_worker_logs_info_messages_if_the_program_has_not_configured_logging(monkeypatch, capsys):
+    monkeypatch.setattr(service, "flush_each_line", lambda: None)
+    monkeypatch.setattr(service, "exit_before_takeover", lambda: None)
+    root = logging.RootLogger(logging.WARNING)  # pytest has configured the real one.
+    monkeypatch.setattr(logging, "root", root)
+    with service.service(health_port=None), service._around_run_forever.get()(Scheduler("memory://")):
+        root.info("The job has started.")
+    assert "The job has started." in capsys.readouterr().err
 
 
 def test_announcement_omits_hung_calls_and_counts_the_jobs_that_do_not_fit(capsys):

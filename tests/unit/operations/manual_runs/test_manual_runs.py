@@ -119,6 +119,22 @@ def test_missed_one_off_can_be_rerun():
     assert calls == [(slot, 42)]
 
 
+def test_lost_slot_can_be_rerun_after_its_job_has_become_a_waiting_one_off():
+    scheduler, calls = Scheduler(MemoryStore()), []
+    scheduler.handler("report")(lambda ctx: calls.append(ctx.slot))
+    with Simulation(scheduler) as simulation:
+        lost_slot = simulation.now + timedelta(minutes=10)
+        new_slot = simulation.now + timedelta(hours=1)
+        scheduler.put_job("job", "report", Every(days=1, start=lost_slot), max_late=1, catch_up=0)
+        simulation.freeze(15 * 60)
+        simulation.advance(minutes=20)
+        scheduler.put_job("job", "report", At(new_slot))
+        assert calls == []
+        scheduler.rerun("job", lost_slot)
+        simulation.advance(hours=1)
+    assert calls == [lost_slot, new_slot]
+
+
 def test_handed_over_run_refuses_a_request_even_if_overlaps_are_allowed():
     store = MemoryStore()
     register_instance(store, "api-1", {"job": {"schedule": "every 1 h", "overlap": "allow"}}, to_ms(store.now()))
