@@ -308,6 +308,13 @@ def test_test_store_accepts_a_plain_connection(store):
     assert store.get_job("renewal")
 
 
+def test_job_in_code_can_be_paused_in_a_test_before_the_scheduler_has_started(configure, in_django_test):
+    scheduler = configure(LEASELIB={"URL": "memory://", "TEST_URL": "sqlite:///test.db"})
+    scheduler.every(hours=1, name="report")(lambda: None)
+    with closing(scheduler.store) as store:
+        assert store.pause("report")
+
+
 def test_write_commits_at_once_if_djangos_callbacks_are_unknown(store, caplog):
     with transaction.atomic():
         store.put_job("renewal", "remind", LATER, connection=class_of("django", on_commit=None, alias="default")())
