@@ -36,6 +36,10 @@ def dashboard(
     Dismiss, `run` and `reschedule` for Move to now, and `purge` and `delete` for Delete job. Stop the repair needs
     `cancel`. A form for many jobs leaves out those that are denied.
 
+    Pages refresh once per second, even in a store outage, when each request can take 5 seconds. With more than 1,000
+    jobs, the first page does not check each one, and says "No problem found" instead of "All is well". The list of a
+    handler's finished jobs can be 10 seconds old, and examines up to 10,000 jobs.
+
     Args:
         store: A store or its URL.
         authorize: A function `authorize(environ, action, job)` that returns the user's name for the audit log, or a

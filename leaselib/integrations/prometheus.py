@@ -42,6 +42,9 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
       running a handler.
     - `leaselib_scheduler_stalled`: 1 if `Health.stalled` is set.
 
+    prometheus_client's multiprocess mode omits `leaselib_store_call_seconds`, `leaselib_scheduler_stalled` and the
+    thread counts of single instances, and keeps the counters of removed jobs.
+
     Args:
         scheduler: The scheduler to observe.
         registry: The registry that receives the metrics. Each scheduler needs its own.
