@@ -24,7 +24,7 @@ def read_view(store: Store, name: str, timeout: float = DEFAULT_TIMEOUT_S) -> Jo
         ListEntries(EntryKind.PROGRESS),  # Only unfinished runs have an entry.
         ListEntries(EntryKind.INSTANCES),
         ListEntries(EntryKind.HANDLER_PAUSES),
-        Ping(),
+        Ping(job=name),
     ]
     (state,), progress, reports, pauses, pong = store.send_requests(reads, timeout)
     if isinstance(state, JobState) and not _exists(store, state):

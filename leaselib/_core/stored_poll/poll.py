@@ -66,7 +66,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def start_round(self, late_ms: int, now_ms: int) -> None:
         self._started_late = late_ms > self._interval_ms
-        self._abandoned.discount(self._shard.health.main.overslept_ms(late_ms, now_ms))
+        self._abandoned.allow_for_suspension(self._shard.health.main.overslept_ms(late_ms, now_ms))
         self._due.start_round(now_ms)
         # In this order, a job that was put after its handler was paused is never found without that pause.
         read_handler_pauses(self._instance)

@@ -63,7 +63,7 @@ class AbandonedJobs:
             self._load_jobs(sorted(still_dead))
             self._turn_page(page)
 
-    def discount(self, suspended_ms: int) -> None:
+    def allow_for_suspension(self, suspended_ms: int) -> None:
         """Give the runners more time to renew, because they may have been suspended together with this process."""
         self._renewal_end_ms += suspended_ms
 

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
 from typing import Any
 
 from leaselib._hosts.django.connections import existing_connections, uses_django
 from leaselib._hosts.internals import best_effort
 from leaselib._util.validation import suggest_name
 from leaselib.errors import ConfigurationError
-
-DEFAULT_ALIAS = "default"
 
 
 def check_alias(using: object) -> str:
@@ -24,18 +21,20 @@ def check_alias(using: object) -> str:
     return using
 
 
-def atomic_connections() -> dict[str, Any]:
-    """Return this thread's connections that are inside `atomic()`, by alias. This connects to no database."""
+def atomic_connection(alias: str | None) -> Any | None:
+    """Return this thread's connection to a database if it is inside `atomic()`. This connects to no database."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not uses_django():
-        return {}
-    return {one.alias: one for one in existing_connections(connections) if is_in_atomic_block(one)}
+        return None
+    for connection in existing_connections(connections):
+        if connection.alias == alias and is_in_atomic_block(connection):
+            return connection
+    return None
 
 
-def first_atomic_connection(aliases: Iterable[str]) -> Any | None:
-    """Return the first of these databases' connections that is inside `atomic()`."""
-    connections = atomic_connections()
-    return next((connections[alias] for alias in aliases if alias in connections), None)
+def default_atomic_connection(store_alias: str | None) -> Any | None:
+    """Return the connection whose transaction a job follows by default: that of the store's database, or `default`."""
+    return atomic_connection(store_alias) or atomic_connection("default")
 
 
 def is_in_atomic_block(connection: Any) -> bool:

@@ -65,16 +65,16 @@ def enqueue(
     connection: Any,
     using: str | None,
     timeout: float,
-    on_visible: Callable[[], None],
+    wake_instance: Callable[[], None],
     rollbacks: TestCaseRollbacks,
 ) -> None:
-    """Store a job now, in a transaction or after a commit. Call `on_visible` when instances may be able to see it."""
+    """Store a job now, in a transaction or after a commit. `wake_instance` follows the write, and a known commit."""
 
     def put(in_transaction_of: Any = None) -> None:
         StoredJobs(store, connection=in_transaction_of, timeout=timeout).put(job)
-        on_visible()
+        wake_instance()
 
-    atomic = transactions.first_atomic_connection(_deciding_databases(store, connection, using))
+    atomic = _atomic_connection(store, connection, using)
     if atomic is None:
         put(connection)
     elif transactions.is_in_test_case(atomic):
@@ -83,20 +83,20 @@ def enqueue(
     elif connection is not None or atomic.alias == store._django_database:
         put(atomic if connection is None else connection)
         if transactions.commits_at_exit(atomic):
-            atomic.on_commit(on_visible)
+            atomic.on_commit(wake_instance)
     elif transactions.commits_at_exit(atomic):
         atomic.on_commit(lambda: _put_after_commit(job, put))
     else:
         put()  # Autocommit is off, so Django would not call back at the commit.
 
 
-def _deciding_databases(store: Storage, connection: Any, using: str | None) -> list[str]:
-    """Return the aliases of the Django databases whose transaction the job follows, in order of preference."""
+def _atomic_connection(store: Storage, connection: Any, using: str | None) -> Any | None:
+    """Return the Django connection whose transaction the job follows, if that is inside `atomic()`."""
     if using is None:
-        return [store._django_database or transactions.DEFAULT_ALIAS, transactions.DEFAULT_ALIAS]
+        return transactions.default_atomic_connection(store._django_database)
     if connection is not None:
         raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")
-    return [transactions.check_alias(using)]
+    return transactions.atomic_connection(transactions.check_alias(using))
 
 
 def _put_after_commit(job: NewOneOff, put: Callable[[], None]) -> None:

@@ -24,11 +24,10 @@ def can_outrun_commit(schedule: Schedule, edit: Change, now_ms: int) -> bool:
 
 
 def warn_if_in_transaction(store: Storage, handler: str) -> None:
-    """Warn, once for each handler, if this thread is inside `atomic()`."""
-    for alias, connection in transactions.atomic_connections().items():
-        if not transactions.is_in_test_case(connection):
-            _warn_once(handler, can_join=alias == store._django_database)
-            return
+    """Warn, once for each handler, if this thread is in a transaction that `enqueue` would wait for."""
+    connection = transactions.default_atomic_connection(store._django_database)
+    if connection is not None and not transactions.is_in_test_case(connection):
+        _warn_once(handler, can_join=connection.alias == store._django_database)
 
 
 @lru_cache

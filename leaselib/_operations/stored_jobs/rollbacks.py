@@ -43,5 +43,9 @@ class TestCaseRollbacks:
             return
         self._seen_callbacks = {connection: commit_callbacks(connection) for connection in self._seen_callbacks}
         waiting = {id(callback) for callbacks in self._seen_callbacks.values() for _, callback, *_ in callbacks}
-        # The test store can roll a deletion back too, so a marker is kept until a deletion finds nothing.
-        self._markers = [marker for marker in self._markers if id(marker) in waiting or marker.delete_job()]
+        for marker in list(self._markers):
+            if id(marker) in waiting:
+                continue
+            has_existed = marker.delete_job()
+            if not has_existed:  # Until then, keep the marker, because the test store can roll a deletion back too.
+                self._markers.remove(marker)

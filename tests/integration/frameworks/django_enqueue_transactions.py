@@ -106,7 +106,7 @@ def test_bad_arguments_raise_before_the_commit(scheduler):
 def test_local_instance_looks_for_the_job_after_the_commit(scheduler):
     seen = []
 
-    def poll():
+    def poll(enqueued):
         seen.append(connection.in_atomic_block)
 
     with mock.patch.object(scheduler._internals, "poll_stored_jobs", poll), transaction.atomic():
@@ -211,4 +211,6 @@ def test_put_that_is_safe_does_not_warn(joined, separate, warnings):
         separate.enqueue("welcome", using="other")
         transaction.on_commit(lambda: separate.put_job("after", "welcome", At(in_seconds(0))))
         joined.put_job("joined", "welcome", At(in_seconds(0)), connection=connection)
+    with transaction.atomic(using="other"), transaction.atomic():  # As with ATOMIC_REQUESTS on both.
+        transaction.on_commit(lambda: separate.put_job("after one", "welcome", At(in_seconds(0))))
     assert warnings() == []
