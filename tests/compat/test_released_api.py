@@ -1,4 +1,7 @@
-"""The public API of the previous release still exists, and accepts the same calls with the same defaults."""
+"""The public API of the previous release still exists, and accepts the same calls with the same defaults.
+
+The tests compare names, signatures, defaults, option keys, URL parameters, events and flags with that release's source.
+"""
 
 import contextlib
 import os
