@@ -24,7 +24,7 @@ def store():
     """A store with the job `code`, whose instances are gone, and the stored job `stored`."""
     store = MemoryStore(clock=ManualClock(to_ms(NOW)))
     registration = Registration(f'{{"schedule": "{NEW_YORK.describe()}"}}', to_ms(NOW), to_ms(NOW))
-    store.send_request(UpdateJobMetadata.of("code", {"registered:a": registration.to_json(), "since": to_ms(NOW)}))
+    store.send_request(UpdateJobMetadata.of("code", {"registered:a": list(registration), "since": to_ms(NOW)}))
     store.put_job("stored", "remind", NEW_YORK, kwargs={"user": 42}, max_late=5, retention=60)
     return store
 
