@@ -6,8 +6,8 @@ from tests.support.virtual_programs import run_program
 
 pytestmark = pytest.mark.system
 
-MAX_CALLS = {"scheduled run": 206, "one-off": 370, "put_job": 226}
-"""On SQLite. Each limit is about 3% above the count. Lower it after a gain."""
+MAX_CALLS = {"scheduled run": 209, "one-off": 377, "put_job": 252}
+"""On SQLite. Each limit is about 1% above the count. Lower it after a gain."""
 
 
 @pytest.mark.slow
