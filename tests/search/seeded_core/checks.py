@@ -169,7 +169,28 @@ def _is_false_skip(cluster, member, at_ms, event):
         since_ms = due_ms - 2 * job.option_ms("heartbeat") - REQUEST_ALLOWANCE_MS
         if cluster.faults_between(since_ms, at_ms, OUTAGES) or member.monitor.had_store_error(since_ms, at_ms):
             return False
-    return member.monitor.could_claim(job.name, due_ms, at_ms, job.option_ms("jitter") + REQUEST_ALLOWANCE_MS)
+    until_ms = min(at_ms, _late_run_start_ms(cluster, event, at_ms))
+    return member.monitor.could_claim(job.name, due_ms, until_ms, job.option_ms("jitter") + REQUEST_ALLOWANCE_MS)
+
+
+def _late_run_start_ms(cluster, event, at_ms):
+    """Return the true time at which a late run got in the way of a slot that was skipped as busy, or else infinity.
+
+    That run started when the slot was already due, and the store refused the slot because of it. From its start, a free
+    worker was of no use.
+    """
+    if event.reason != "busy":
+        return math.inf
+    starts_ms = {}
+    for entry_ms, entry in zip(cluster.entry_times, cluster.entries, strict=True):
+        if entry.op != "claim" or entry.job != event.job or entry_ms > at_ms:
+            continue
+        outcome, run = entry.response.outcome, entry.response.record
+        if outcome == "won" and run.attempt == 1 and entry.slot_ms < event.slot_ms <= entry.now_ms:
+            starts_ms.setdefault(entry.slot_ms, entry_ms)
+        elif outcome == "overlap" and entry.slot_ms == event.slot_ms and run is not None and run.slot_ms in starts_ms:
+            return starts_ms[run.slot_ms]
+    return math.inf
 
 
 def _check_catch_ups(cluster):

@@ -5,10 +5,12 @@ import re
 import shlex
 import sys
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from leaselib._core import Coordinator
+from leaselib._core.claims import slots
 from leaselib._core.shard import ShardState
 from leaselib._model.missing import ranges
 from leaselib._util.clock import from_ms
@@ -17,7 +19,7 @@ from tests.search.seeded_core import pairs, runner, split_brain
 from tests.search.seeded_core.branches import BRANCHES
 from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.generator import MIN_SLOTS, make_plan
-from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
+from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SLOW_SPELLS, SPLIT, Fault
 from tests.search.seeded_core.slow_store import SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS
 from tests.search.seeded_core.store import RecordingStore
 from tests.search.seeded_core.timeline import format_timeline
@@ -227,6 +229,29 @@ def test_slot_may_not_wait_for_a_late_run_that_has_ended(invariant, monkeypatch)
 
     monkeypatch.setattr(ShardState, "end_wait", lambda *_: None)
     assert invariant in [violation.id for violation in check_plan(plan)[1]]
+
+
+@pytest.mark.release
+def test_slot_behind_a_long_late_run_may_be_skipped_as_busy_although_a_worker_is_free():
+    cluster, violations = check_plan(make_plan(505).without(SLOW_SPELLS))
+    assert violations == []
+    skips = [(event.job, event.slot_ms, event.reason) for _, _, event in cluster.events() if event.name == "skip"]
+    assert ("job-2", START_MS + 110_000, "busy") in skips
+
+
+def test_slot_behind_a_punctual_run_may_not_be_skipped_as_busy(monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=3_000, min_duration_ms=4_000, max_duration_ms=4_000)
+    plan = replace(plan, jobs=(job,), settled_ms=0, end_ms=12_000)
+    assert check_plan(plan)[1] == []
+
+    edit_source(monkeypatch, "_core.claims.slots:SlotClaim._report_refusal", 'self, "overlap"', 'self, "busy"')
+    monkeypatch.setattr(slots, "queue_slot", partial(_queue_late, slots.queue_slot))
+    assert any("as busy, but could have claimed it" in violation.text for violation in check_plan(plan)[1])
+
+
+def _queue_late(queue_slot, shard, job, start, jitter_from_ms):
+    queue_slot(shard, job, start, jitter_from_ms + 1_000)
 
 
 def test_exception_is_reported_with_a_replay_command(monkeypatch):
