@@ -17,7 +17,8 @@ as on a quick one. `_util.patience` implements that.
 | an optional step of a request | `BRIEF_TIMEOUT_S`, or twice that | 1 or 2 s | see `Deadline.brief` |
 
 A batch has the shortest limit of its requests. If it starts or renews a lease, it also ends after `SLOW_BATCH_FACTOR`
-times that limit in all, because the lease runs meanwhile.
+times that limit in all, because the lease runs meanwhile. If the poll for stored jobs has failed beside a claim,
+its next round is therefore sent without claims.
 
 Do not raise a limit to suit a slow store. After a failover, a connection stays silent until its limit ends, so a longer
 one costs leases, and outcomes at a shutdown.

@@ -3,6 +3,7 @@
 import pytest
 
 from leaselib import At
+from leaselib._model.time_limits import SLOW_BATCH_FACTOR
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     ERROR_THEN_OK,
@@ -47,6 +48,35 @@ def test_crashed_stored_job_is_taken_over(reply_ms):
     world.advance(TAKEOVER_BOUND_MS + round_trips * reply_ms)
     assert backup.summary("start") == [("start", "takeover")]
     assert store_events(backup) == []
+
+
+def test_crashed_stored_job_is_taken_over_although_no_search_finishes_beside_a_claim():
+    world, runner, backup = stored_run_and_backup()
+    world.work = lambda instance, attempt: Work(10)
+    backup.add(spec("tick", every=5, overlap="allow"))
+    batch_ms, search_ms = 8_000, 14_000  # At 2 seconds per reply, these need several round trips on a sharded store.
+
+    def is_search(request):
+        return request.kind == "find_jobs"
+
+    def deliver(batch):
+        if batch.channel != "main":
+            return DELIVERED
+        if not any(map(is_search, batch.requests)):
+            return Delivery(back_ms=batch_ms)
+        if not any(request.kind == "claim" for request in batch.requests):
+            return Delivery(back_ms=search_ms)
+        total_ms = SLOW_BATCH_FACTOR * batch.timeout_ms
+        return Delivery(back_ms=total_ms, error=transient_error("timed out"), affects=is_search)
+
+    world.delivery = deliver
+    runner.kill()
+    world.advance(3 * MINUTE_MS)
+    assert (world.run(SLOT_MS).attempt, world.run(SLOT_MS).status) == (2, "success")
+
+    starts_before = len(backup.events("start"))
+    world.advance(MINUTE_MS)
+    assert len(backup.events("start")) > starts_before  # The searches do not keep the claims out in turn.
 
 
 def test_crashed_stored_job_is_taken_over_by_a_backup_that_keeps_being_paused():
