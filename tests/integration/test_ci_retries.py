@@ -14,11 +14,11 @@ from tests.support.programs import PROJECT_ROOT
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 PLANTED_FAULTS = """
-import collections, json, pathlib
+import collections, importlib, json, pathlib
 import pytest
 from tests.support.deadlines import deadline
 from tests.support.history import Violation
-from tests.system.chaos import runner, test_chaos
+from tests.system.chaos import runner
 from tests.system.conftest import pytest_runtest_makereport, sqlite_cluster
 
 @pytest.fixture
@@ -64,7 +64,8 @@ def test_chaos_run(is_first_try, problems, monkeypatch, tmp_path):
     counts = collections.defaultdict(lambda: 1000, {"decisions": 2000})
     result = runner.Result("sqlite", 1, 20, tmp_path, ["fault"] * 20, counts, problems if is_first_try else [])
     monkeypatch.setattr(runner, "run", lambda *arguments: result)
-    test_chaos.test_invariants_hold_under_faults_and_all_jobs_recover("sqlite", 1, tmp_path)
+    chaos = importlib.import_module("tests.system.chaos.test_chaos")  # The real test is what is being checked.
+    chaos.test_invariants_hold_under_faults_and_all_jobs_recover("sqlite", 1, tmp_path)
 """
 
 

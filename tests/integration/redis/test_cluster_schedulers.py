@@ -48,7 +48,9 @@ def test_unannounced_runs_are_taken_over_within_the_bound(cluster, connect):
                     assert delay.total_seconds() < 2 * heartbeat_s + 1
 
 
-@pytest.mark.parametrize("fault", ["kill another node", "freeze the epoch's node"])
+@pytest.mark.parametrize(
+    "fault", ["kill another node", pytest.param("freeze the epoch's node", marks=pytest.mark.release)]
+)
 def test_unreachable_node_stops_only_its_jobs(cluster, fault):
     if fault == "kill another node":
         node = cluster.other_node(cluster.owner(EPOCH_KEY))

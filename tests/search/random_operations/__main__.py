@@ -5,7 +5,7 @@ import tempfile
 from pathlib import Path
 
 from tests.search.random_operations.explorer import Walk
-from tests.search.random_operations.test_store_against_rules import walk_on_store
+from tests.search.random_operations.mirror import walk_on_store
 from tests.support.store_registry import STORES, at_session_end
 
 
