@@ -233,6 +233,15 @@ def test_incomplete_slot_map_from_the_first_node_is_replaced(connect):
                 wait_for_win(store, current_second(), job_on(cluster, node, prefix=first.port), within_s=5)
 
 
+def test_frozen_node_leaves_time_for_the_second_step_of_a_healthy_one(cluster, store):
+    frozen = cluster.owner(EPOCH_KEY)
+    run = win(store, due(store), job_on(cluster, cluster.other_node(frozen)))
+    frozen.freeze()
+    scanned, _ = store.send_batch([requests.ScanExpired(0, (run.job,)), requests.Ping()], 4)
+    assert not isinstance(scanned, StoreError)
+    assert scanned.running == 1
+
+
 @pytest.mark.slow
 def test_failed_node_affects_only_its_jobs(cluster, store, connect):
     slot = due(store)
