@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import MutableMapping
+from contextlib import suppress
 from typing import Any
 
 _detector = logging.getLogger("leaselib._unused")
@@ -44,5 +45,6 @@ def ignore_closed_streams() -> None:
     """
     for logger in (logging.getLogger(), logging.getLogger("leaselib"), *_loggers):
         for handler in logger.handlers:
-            if getattr(getattr(handler, "stream", None), "closed", False):
-                logging.raiseExceptions = False
+            with suppress(Exception):  # A detached stream raises, and Python would then not wait for other threads.
+                if getattr(getattr(handler, "stream", None), "closed", False):
+                    logging.raiseExceptions = False
