@@ -321,6 +321,34 @@ def test_failing_flask_teardown_costs_no_try(setup, caplog):
     assert caplog.text.count("ZeroDivisionError") == 2
 
 
+def test_subclass_of_flasks_context_is_entered_and_left(site):
+    steps = []
+
+    class TenantContext(flask.ctx.AppContext):
+        def __enter__(self):
+            steps.append("enter")
+            return super().__enter__()
+
+        def __exit__(self, *error):
+            steps.append("exit")
+            return super().__exit__(*error)
+
+    app = flask.Flask(__name__)
+    site.scheduler.handler("other", around=lambda: TenantContext(app))(lambda text: steps.append("call"))
+    site.play(handler="other")
+    assert steps == ["enter", "call", "exit"]
+
+
+def test_single_around_can_raise_a_frozen_error(site):
+    class Translating(contextlib.nullcontext):
+        def __exit__(self, kind, error, traceback):
+            raise FrozenError(1) from error
+
+    site.scheduler.handler("other", around=lambda: Translating())(lambda text: 1 / 0)
+    site.play(handler="other")
+    assert [run.error.partition(":")[0] for run in site.store.runs(JOB)] == ["FrozenError"]
+
+
 def test_failing_flask_teardown_still_fails_a_handler_that_has_returned(site):
     app = flask.Flask(__name__)
     app.teardown_appcontext(lambda error: 1 / 0)  # It may be the commit that fails.
