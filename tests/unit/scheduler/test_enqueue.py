@@ -173,6 +173,17 @@ def test_simulation_runs_a_job_after_its_delay(scheduler):
     assert scheduler.view(name) is None
 
 
+def test_jobs_start_in_the_order_of_the_calls(scheduler):
+    started = []
+    scheduler.handler("step", max_workers=1, jitter=0)(lambda number: started.append(number))
+    with Simulation(scheduler, at=START) as simulation:
+        simulation.advance(5)
+        for number in range(4):
+            scheduler.enqueue("step", kwargs={"number": number})
+        simulation.advance(5)
+    assert started == [0, 1, 2, 3]
+
+
 def test_job_follows_the_transaction_of_a_connection(tmp_path):
     scheduler = Scheduler(tmp_path / "app.db")
     with scheduler.store, closing(sqlite3.connect(tmp_path / "app.db")) as connection:
