@@ -80,7 +80,7 @@ def enqueue(
     elif transactions.is_in_test_case(atomic):
         put(connection)
         rollbacks.on_rollback(atomic, partial(update_job, store, job.name, plan_delete, timeout=timeout))
-    elif connection is not None or atomic.alias == store._django_database:
+    elif connection is not None or store._is_in_database(atomic):
         put(atomic if connection is None else connection)
         if transactions.commits_at_exit(atomic):
             atomic.on_commit(wake_instance)
@@ -106,8 +106,8 @@ def _put_after_commit(job: NewOneOff, put: Callable[[], None]) -> None:
     except StoreError as error:
         raise StoreError(
             f"The transaction has committed, but job {job.name!r} of handler {job.handler!r} may not be stored, and "
-            "Django skips the transaction's later on_commit callbacks, including those of enqueue(). If view() does "
-            f"not find the job, enqueue it again. {error}",
+            "Django skips the transaction's later on_commit callbacks, including those of enqueue(). Enqueue again "
+            f"each job of this transaction that view() does not find. {error}",
             transient=error.transient,
             job=job.name,
         ) from error

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from urllib.parse import unquote
 
-from psycopg import Error, pq
+from psycopg import ConnectionInfo, Error, pq
 from psycopg.conninfo import conninfo_to_dict
 
 from leaselib._util.validation import check_bool, check_int, check_name
@@ -78,6 +78,14 @@ class PostgresConfig:
     def sslmode(self) -> str:
         """The TLS mode that libpq will use."""
         return self.parameters.get("sslmode") or os.environ.get("PGSSLMODE") or "prefer"
+
+    def names_session(self, info: ConnectionInfo, role: str | None) -> bool:
+        """Return whether the URL itself names the server, database, user and role of another program's session."""
+        given = {"port": os.environ.get("PGPORT") or "5432", **self.parameters}
+        if "hostaddr" in given or "service" in given:  # These can lead to another server than the host's name.
+            return False
+        actual = {"host": info.host, "port": str(info.port), "dbname": info.dbname, "user": info.user}
+        return role == self.role and all(given.get(name) == value for name, value in actual.items())
 
 
 def parse_config(

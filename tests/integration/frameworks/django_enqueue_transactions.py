@@ -12,7 +12,7 @@ import pytest
 from django.conf import settings
 from django.db import connection, connections, transaction
 
-from leaselib import At, ConfigurationError, Every, Scheduler, StoreError
+from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, open_store
 from leaselib._operations.stored_jobs import open_transactions
 
 SQLITE = "django.db.backends.sqlite3"
@@ -114,11 +114,35 @@ def test_local_instance_looks_for_the_job_after_the_commit(scheduler):
     assert seen[-1] is False
 
 
-def test_job_in_the_database_survives_an_earlier_callback_that_raises(joined):
+def url_of_default(**changes):
+    return _settings.database_url("default", {"default": {**settings.DATABASES["default"], **changes}})
+
+
+@pytest.mark.parametrize(
+    "create",
+    [
+        lambda: project_scheduler(DATABASE="default"),
+        lambda: project_scheduler(URL=url_of_default()),
+        lambda: Scheduler(url_of_default()),
+    ],
+    ids=["DATABASE", "URL", "plain"],
+)
+def test_job_in_the_database_survives_an_earlier_callback_that_raises(create):
+    scheduler = create()
     with suppress(ZeroDivisionError), transaction.atomic():
         transaction.on_commit(lambda: 1 / 0)
-        name = joined.enqueue("welcome")
-    assert is_visible(joined, name)
+        name = scheduler.enqueue("welcome")
+    assert is_visible(scheduler, name)
+
+
+def test_store_that_may_be_elsewhere_does_not_join_the_transaction():
+    changes = [{"NAME": "another"}]
+    if connection.vendor == "postgresql":
+        changes += [{"HOST": "localhost"}, {"PORT": 1}, {"USER": "jobs"}]
+        changes += [{"OPTIONS": {name: "127.0.0.2"}} for name in ("hostaddr", "service", "assume_role")]
+    with transaction.atomic():
+        for change in changes:
+            assert not open_store(url_of_default(**change))._is_in_database(connection), change
 
 
 def test_failure_after_the_commit_names_the_job_and_its_handler(separate):
