@@ -14,7 +14,7 @@ from leaselib._operations.stored_jobs.editing import Put, StoredJobs
 from leaselib._operations.stored_jobs.put_planning import plan_delete
 from leaselib._operations.stored_jobs.rollbacks import TestCaseRollbacks
 from leaselib._operations.updates import Change, update_job
-from leaselib._util import randomness
+from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms
 from leaselib._util.foreign_options import unknown_enqueue_option
 from leaselib._util.validation import MAX_NAME_LENGTH, Duration, check_name, duration_ms
@@ -70,8 +70,14 @@ def enqueue(
 ) -> None:
     """Store a job now, in a transaction or after a commit. `wake_instance` follows the write, and a known commit."""
 
-    def put(in_transaction_of: Any = None) -> None:
-        StoredJobs(store, connection=in_transaction_of, timeout=timeout).put(job)
+    def put(in_transaction_of: Any = None, *, is_after_commit: bool = False) -> None:
+        if in_transaction_of is not None:
+            StoredJobs(store, connection=in_transaction_of, timeout=timeout).put(job)
+        else:
+            try:
+                _put_despite_a_lost_connection(store, job, timeout)
+            except StoreError as error:
+                raise _name_the_job(error, job, is_after_commit=is_after_commit) from error
         wake_instance()
 
     atomic = _atomic_connection(store, connection, using)
@@ -85,7 +91,7 @@ def enqueue(
         if transactions.commits_at_exit(atomic):
             atomic.on_commit(wake_instance)
     elif transactions.commits_at_exit(atomic):
-        atomic.on_commit(lambda: _put_after_commit(job, put))
+        atomic.on_commit(lambda: put(is_after_commit=True))
     else:
         put()  # Autocommit is off, so Django would not call back at the commit.
 
@@ -99,15 +105,31 @@ def _atomic_connection(store: Storage, connection: Any, using: str | None) -> An
     return transactions.atomic_connection(transactions.check_alias(using))
 
 
-def _put_after_commit(job: NewOneOff, put: Callable[[], None]) -> None:
-    """Store a job whose caller has moved on, so that only the error can say which work is affected."""
+def _put_despite_a_lost_connection(store: Storage, job: NewOneOff, timeout: float) -> None:
+    """Store a job, and repeat that once after an early failure. Only this call can do so under the same name."""
+    jobs = StoredJobs(store, connection=None, timeout=timeout)
+    started_ms = clock.SYSTEM.boot_ms()
     try:
-        put()
+        jobs.put(job)
     except StoreError as error:
-        raise StoreError(
-            f"The transaction has committed, but job {job.name!r} of handler {job.handler!r} may not be stored, and "
-            "Django skips the transaction's later on_commit callbacks, including those of enqueue(). Enqueue again "
-            f"each job of this transaction that view() does not find. {error}",
-            transient=error.transient,
-            job=job.name,
-        ) from error
+        has_failed_early = clock.SYSTEM.boot_ms() - started_ms < timeout * 1000 / 2
+        if not (error.transient and has_failed_early):
+            raise
+        jobs.put(job)
+
+
+def _name_the_job(error: StoreError, job: NewOneOff, *, is_after_commit: bool) -> StoreError:
+    """Return an error that lets the caller find the job, because a second `enqueue` could do its work twice."""
+    advice = "Enqueue it again only if view() does not find it."
+    if is_after_commit:
+        advice = (
+            "The transaction has committed, and Django skips its later on_commit callbacks, including those of "
+            "enqueue(). Enqueue again each of its jobs that view() does not find."
+        )
+    return StoreError(
+        f"The job {job.name!r} of handler {job.handler!r} may not be stored. {advice} {error}",
+        transient=error.transient,
+        job=job.name,
+        unreplicated=error.unreplicated,
+        locked=error.locked,
+    )

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib import At, ConfigurationError, MemoryStore, Scheduler
+from leaselib import At, ConfigurationError, MemoryStore, Scheduler, StoreError
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util import clock
 from leaselib.testing import Simulation
@@ -158,6 +158,42 @@ def test_running_instance_enqueues_in_one_round_trip():
             name = scheduler.enqueue(export, kwargs={"user": 1}, delay="1h")
         assert [type(call.args[0][0]) for call in send.call_args_list if name in str(call)] == [UpdateJobMetadata]
         assert timedelta(minutes=59) < scheduler.view(name).next - store.now() < timedelta(minutes=61)
+
+
+def losing_replies(store, count):
+    """Let this many writes take effect, but fail."""
+    send, errors = store.send_batch, [StoreError("It hung up.", transient=True)] * count
+
+    def send_and_lose(batch, timeout):
+        responses = send(batch, timeout)
+        if errors and (len(errors) < count or isinstance(batch[0], UpdateJobMetadata)):
+            raise errors.pop()
+        return responses
+
+    return mock.patch.object(store, "send_batch", send_and_lose)
+
+
+@pytest.mark.parametrize("earlier_jobs", [0, 1])  # After the first, a job is written without a read.
+def test_lost_reply_stores_one_job_without_an_error(store, earlier_jobs):
+    scheduler = Scheduler(store)
+    names = [scheduler.enqueue("export") for _ in range(earlier_jobs)]
+    with losing_replies(store, 1):
+        names.append(scheduler.enqueue("export"))
+    assert sorted(job.name for job in scheduler.find_jobs()) == sorted(names)
+
+
+def test_error_names_the_job_that_may_be_stored(scheduler):
+    with losing_replies(scheduler.store, 2), pytest.raises(StoreError, match=r"only if view\(\) does not") as raised:
+        scheduler.enqueue("export")
+    assert scheduler.view(raised.value.job).state == "waiting"
+
+
+def test_call_that_has_timed_out_is_not_repeated(scheduler):
+    timed_out = mock.patch.object(scheduler.store, "send_batch", side_effect=StoreError("Silence.", transient=True))
+    boot_ms = mock.patch.object(type(clock.SYSTEM), "boot_ms", side_effect=lambda: 10_000 * send.call_count)
+    with timed_out as send, boot_ms, pytest.raises(StoreError):
+        scheduler.enqueue("export")
+    assert send.call_count == 1
 
 
 def test_simulation_runs_a_job_after_its_delay(scheduler):
