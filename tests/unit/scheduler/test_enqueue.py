@@ -212,11 +212,13 @@ def test_simulation_runs_a_job_after_its_delay(scheduler):
 def test_jobs_start_in_the_order_of_the_calls(scheduler):
     started = []
     scheduler.handler("step", max_workers=1, jitter=0)(lambda number: started.append(number))
-    with Simulation(scheduler, at=START) as simulation:
-        simulation.advance(5)
-        for number in range(4):
-            scheduler.enqueue("step", kwargs={"number": number})
-        simulation.advance(5)
+    with scheduler:
+        until(lambda: scheduler.health().clock_offset is not None, "the instance has started")
+        with scheduler._internals.launcher.runtime.lock:  # The instance hears of all at once, as after a commit.
+            for number in range(4):
+                due = scheduler.get_job(scheduler.enqueue("step", kwargs={"number": number})).schedule.when
+                until(lambda due=due: scheduler.store.now() > due, "the next millisecond")
+        until(lambda: len(started) == 4, "all jobs have started")
     assert started == [0, 1, 2, 3]
 
 
