@@ -28,7 +28,7 @@ Target = Mapping[str, Any]
 """The libpq parameters for one address."""
 
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # Windows has no poll().
-_OUTCOME_UNKNOWN = "The outcome is unknown; it is safe to resend the request with the same token."
+_OUTCOME_UNKNOWN = "The outcome is unknown, so the request may have been executed."
 _STANDBY_WAIT_FUNCTION = "SyncRepWaitForLSN"
 
 # A TCP reset sent during an outage is lost, and by default the server would keep that session for two hours. If it
