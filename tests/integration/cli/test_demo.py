@@ -18,7 +18,13 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(60)]
 TOLERANCE_S = 2.0
 """Tests run in parallel, so they allow more delay than the demo normally does."""
-PROGRAM = f"from leaselib import cli; cli._demo.checks.TOLERANCE_S = {TOLERANCE_S}; raise SystemExit(cli.main())"
+PROGRAM = f"""
+from leaselib import cli
+from leaselib.cli._demo import checks
+
+checks.TOLERANCE_S = {TOLERANCE_S}
+raise SystemExit(cli.main())
+"""
 DEMO = (sys.executable, "-c", PROGRAM, "demo")
 
 
