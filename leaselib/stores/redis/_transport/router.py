@@ -101,9 +101,9 @@ class Router:
             for command in commands:
                 by_node[command.node].append(command)
             for index, (node, pipeline) in enumerate(by_node.items()):
-                # A frozen node must not use up the time of the remaining nodes, or of the others' second steps.
-                shares_left = max(len(by_node) - index, 2)
-                share = deadline if len(by_node) == 1 else Deadline(deadline.left() / shares_left)
+                # A frozen node must not use up the time of the remaining nodes.
+                nodes_left = len(by_node) - index
+                share = deadline if nodes_left == 1 else Deadline(deadline.left() / nodes_left)
                 self._send_pipeline(node, pipeline, share)
             for command in commands:
                 if command.asking and isinstance(command.reply, TryAgainError):
