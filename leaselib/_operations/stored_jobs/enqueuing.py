@@ -86,7 +86,7 @@ def enqueue(
     elif transactions.is_in_test_case(atomic):
         put(connection)
         rollbacks.on_rollback(atomic, partial(update_job, store, job.name, plan_delete, timeout=timeout))
-    elif connection is not None or store._is_in_database(atomic):
+    elif connection is not None or store._can_join_transaction_of(atomic):
         put(atomic if connection is None else connection)
         if transactions.commits_at_exit(atomic):
             atomic.on_commit(wake_instance)

@@ -79,8 +79,8 @@ class PostgresConfig:
         """The TLS mode that libpq will use."""
         return self.parameters.get("sslmode") or os.environ.get("PGSSLMODE") or "prefer"
 
-    def names_session(self, info: ConnectionInfo, role: str | None) -> bool:
-        """Return whether the URL itself names the server, database, user and role of another program's session."""
+    def has_same_login_as(self, info: ConnectionInfo, role: str | None) -> bool:
+        """Return whether the URL spells out the host, port, database, user and role that an open connection has."""
         given = {"port": os.environ.get("PGPORT") or "5432", **self.parameters}
         if "hostaddr" in given or "service" in given:  # These can lead to another server than the host's name.
             return False

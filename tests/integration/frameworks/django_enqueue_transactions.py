@@ -127,7 +127,10 @@ def url_of_default(**changes):
     ],
     ids=["DATABASE", "URL", "plain"],
 )
-def test_job_in_the_database_survives_an_earlier_callback_that_raises(create):
+def test_job_in_the_database_survives_an_earlier_callback_that_raises(create, monkeypatch):
+    if connection.vendor == "sqlite":
+        connection.ensure_connection()  # Django before 5.1 would pass the option on to sqlite3.
+        monkeypatch.setitem(connection.settings_dict["OPTIONS"], "transaction_mode", "IMMEDIATE")
     scheduler = create()
     with suppress(ZeroDivisionError), transaction.atomic():
         transaction.on_commit(lambda: 1 / 0)
@@ -140,9 +143,9 @@ def test_store_that_may_be_elsewhere_does_not_join_the_transaction():
     if connection.vendor == "postgresql":
         changes += [{"HOST": "localhost"}, {"PORT": 1}, {"USER": "jobs"}]
         changes += [{"OPTIONS": {name: "127.0.0.2"}} for name in ("hostaddr", "service", "assume_role")]
-    with transaction.atomic():
+    with transaction.atomic(), mock.patch.dict(connection.settings_dict["OPTIONS"], transaction_mode="IMMEDIATE"):
         for change in changes:
-            assert not open_store(url_of_default(**change))._is_in_database(connection), change
+            assert not open_store(url_of_default(**change))._can_join_transaction_of(connection), change
 
 
 def test_failure_after_the_commit_names_the_job_and_its_handler(separate):
@@ -152,6 +155,24 @@ def test_failure_after_the_commit_names_the_job_and_its_handler(separate):
     assert f"job {name!r} of handler 'welcome' may not be stored" in str(raised.value)
     assert str(raised.value).endswith("It is down.")
     assert raised.value.transient
+
+
+def test_sqlite_transaction_without_the_write_lock_is_not_joined():
+    scheduler = Scheduler("sqlite:///other.db")
+    with transaction.atomic(using="other"):
+        connections["other"].cursor().execute("SELECT * FROM sqlite_master").fetchall()
+        name = scheduler.enqueue("welcome", using="other")
+        assert not scheduler.store._can_join_transaction_of(connections["other"])
+    assert is_visible(scheduler, name)
+
+
+def test_calls_work_after_the_transactions_connection_was_closed():
+    scheduler = Scheduler(url_of_default())
+    with transaction.atomic():
+        connection.close()
+        assert scheduler.put_job("after closing", "welcome", At(in_seconds(0)))
+        name = scheduler.enqueue("welcome") if connection.vendor == "postgresql" else ""
+    assert not is_visible(scheduler, name)
 
 
 def test_using_names_the_transaction_that_counts(scheduler):
