@@ -66,7 +66,7 @@ class Put:
         self.starts_soon = False
         self._store = store
         self._definition = validate_definition(handler, schedule, kwargs, options)
-        self._retention_ms = duration_ms("retention", retention, min_ms=0)
+        self.retention_ms = duration_ms("retention", retention, min_ms=0)
         self._paused = None if paused is None else check_bool("paused", paused)
         self._replace = check_bool("replace", replace)
         self._version = put_planning.new_version()
@@ -140,14 +140,14 @@ class Put:
         """Return whether the change would only move a waiting one-off by a moment."""
         if "paused" in change.changes:
             return False
-        return put_planning.waits_for_almost_the_same_time(state, self._definition, self._retention_ms)
+        return put_planning.waits_for_almost_the_same_time(state, self._definition, self.retention_ms)
 
     def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
         """Return the change of the definition and the pause, if any. This is the whole plan for an unused name."""
         definition = put_planning.keep_exact_time(state, self._definition) if state.metadata else self._definition
         self.warnings = put_planning.put_warnings(state, definition, self.schedule)
         pause = self._plan_pause(state, now_ms)
-        edit = put_planning.plan_put(state, definition, self._retention_ms, self._version, now_ms, self.schedule)
+        edit = put_planning.plan_put(state, definition, self.retention_ms, self._version, now_ms, self.schedule)
         self.starts_soon = edit is not None and not self._paused and can_outrun_commit(self.schedule, edit, now_ms)
         if edit is None or pause is None:
             return edit or pause

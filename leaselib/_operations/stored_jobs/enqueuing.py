@@ -112,19 +112,21 @@ def _put_despite_a_lost_connection(store: Storage, job: NewOneOff, timeout: floa
     try:
         jobs.put(job)
     except StoreError as error:
-        has_failed_early = clock.SYSTEM.boot_ms() - started_ms < timeout * 1000 / 2
-        if not (error.transient and has_failed_early):
+        timeout_ms = timeout * 1000
+        has_failed_early = clock.SYSTEM.boot_ms() - started_ms < timeout_ms / 2  # A timeout is not waited for twice.
+        may_have_expired = job.retention_ms < 2 * timeout_ms  # A job that has run and is gone would be stored again.
+        if not error.transient or not has_failed_early or may_have_expired:
             raise
         jobs.put(job)
 
 
 def _name_the_job(error: StoreError, job: NewOneOff, *, is_after_commit: bool) -> StoreError:
-    """Return an error that lets the caller find the job, because a second `enqueue` could do its work twice."""
-    advice = "Enqueue it again only if view() does not find it."
+    """Return an error with the job's name. `view` could overtake a delayed write, so only that name is safe to use."""
+    advice = "To store it without running it twice, pass that name to put_job() with replace=False."
     if is_after_commit:
-        advice = (
-            "The transaction has committed, and Django skips its later on_commit callbacks, including those of "
-            "enqueue(). Enqueue again each of its jobs that view() does not find."
+        advice += (
+            " The transaction has committed. Django skips its later on_commit callbacks, so repeat its later calls of "
+            "enqueue()."
         )
     return StoreError(
         f"The job {job.name!r} of handler {job.handler!r} may not be stored. {advice} {error}",

@@ -183,9 +183,15 @@ def test_lost_reply_stores_one_job_without_an_error(store, earlier_jobs):
 
 
 def test_error_names_the_job_that_may_be_stored(scheduler):
-    with losing_replies(scheduler.store, 2), pytest.raises(StoreError, match=r"only if view\(\) does not") as raised:
+    with losing_replies(scheduler.store, 2), pytest.raises(StoreError, match="replace=False") as raised:
         scheduler.enqueue("export")
-    assert scheduler.view(raised.value.job).state == "waiting"
+    assert scheduler.put_job(raised.value.job, "export", At(START), replace=False) is False
+    assert [job.name for job in scheduler.find_jobs()] == [raised.value.job]
+
+
+def test_job_that_may_have_run_and_expired_is_not_written_again(scheduler):
+    with losing_replies(scheduler.store, 1), pytest.raises(StoreError):
+        scheduler.enqueue("export", retention=0)
 
 
 def test_call_that_has_timed_out_is_not_repeated(scheduler):
@@ -209,7 +215,7 @@ def test_simulation_runs_a_job_after_its_delay(scheduler):
     assert scheduler.view(name) is None
 
 
-def test_jobs_start_in_the_order_of_the_calls(scheduler):
+def test_newest_job_does_not_overtake_older_ones(scheduler):
     started = []
     scheduler.handler("step", max_workers=1, jitter=0)(lambda number: started.append(number))
     with scheduler:
