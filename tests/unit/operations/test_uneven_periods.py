@@ -3,6 +3,7 @@
 import re
 import shlex
 from datetime import datetime, timedelta
+from unittest import mock
 
 import pytest
 
@@ -141,7 +142,10 @@ def test_paused_job_is_not_reported(caplog, morning_report):
 def test_dashboard_warns_before_the_change(morning_report):
     app = dashboard(morning_report.store, authorize=allow_all)
     form = hidden_fields(fetch(app, "/job?name=report").body, "reschedule")
-    page = fetch(app, "/act", {**form, "schedule": "0 14 * * *", "preview": "1"})
+    store = morning_report.store
+    with mock.patch.object(store, "preview_reschedule", wraps=store.preview_reschedule) as overridden:
+        page = fetch(app, "/act", {**form, "schedule": "0 14 * * *", "preview": "1"})
+    overridden.assert_called_once()
     assert "gives the day 2030-03-13 a second run" in page.text
 
 
