@@ -7,6 +7,7 @@ garbage collector is off. Requests, jobs and a listener each read a row that onl
 import http.client
 import itertools
 import json
+import os
 import re
 import signal
 import threading
@@ -97,6 +98,17 @@ from leaselib._runtime.settings import DEFAULT_SETTINGS
 
 assert DEFAULT_SETTINGS.worker_idle_s
 object.__setattr__(DEFAULT_SETTINGS, "worker_idle_s", {idle_s})
+"""
+RECORD_ALERT_THREADS = """
+import threading
+
+def start_and_record(thread, start=threading.Thread.start):
+    start(thread)
+    if thread.name == "leaselib-alerts":
+        with open({path!r}, "a") as file:
+            file.write(f"{{thread.native_id}}\\n")
+
+threading.Thread.start = start_and_record
 """
 
 
@@ -197,6 +209,14 @@ class Deployment:
         """Return the workers that have reached `--max-requests`. Each logs that before its last response."""
         return {int(pid) for pid in re.findall(r"\[(\d+)\] \[INFO\] Autorestarting worker", self.example.log())}
 
+    def workers_with_an_alert_thread(self):
+        thread_ids = (self.example.folder / "alert_threads").read_text().split()
+        return {
+            worker
+            for worker in self.workers()
+            if any(os.path.exists(f"/proc/{worker.pid}/task/{thread_id}") for thread_id in thread_ids)
+        }
+
     def reload(self):
         self.server.send_signal(signal.SIGHUP)
 
@@ -229,6 +249,8 @@ def deploy(folder, setup, *, interval_s, max_requests, idle_s=None, preload=True
     example.append(example.jobs_file, READING_JOBS.format(jobs=JOBS, interval_s=interval_s))
     example.write("reads.jsonl", "")
     example.write("sitecustomize.py", "import gc\ngc.disable()\n")
+    example.write("alert_threads", "")
+    example.append("sitecustomize.py", RECORD_ALERT_THREADS.format(path=str(example.folder / "alert_threads")))
     if idle_s is not None:
         example.append("sitecustomize.py", SHORT_IDLE_TIME.format(idle_s=idle_s))
     with ExitStack() as stack:

@@ -47,6 +47,14 @@ def check_answers_while_workers_change(site):
     assert_right_answers(site)
 
 
+def usage_without_alert_threads(site):
+    """Leave out one alert thread per worker. It starts on demand, as in the first scan for overdue jobs, and stays."""
+    alerting = site.workers_with_an_alert_thread()
+    usage = site.usage()
+    usage["threads"] -= len(alerting & site.workers_with_an_alert_thread())
+    return usage
+
+
 def check_resources_return_to_their_level(site, setup):
     """Run jobs without traffic, because `--max-requests` would hide a leak by replacing the worker."""
 
@@ -57,7 +65,7 @@ def check_resources_return_to_their_level(site, setup):
 
     until(all_have_run_jobs, "a job in each worker", 60)
     workers, earlier_runs, samples = site.workers(), len(site.runs()), []
-    wait_for_rounds(site, 2, lambda: samples.append(site.usage()))
+    wait_for_rounds(site, 2, lambda: samples.append(usage_without_alert_threads(site)))
     level = {
         "database": WORKERS * setup.kept_database,
         "cache": WORKERS * setup.kept_cache,
@@ -71,7 +79,7 @@ def check_resources_return_to_their_level(site, setup):
     wait_for_rounds(site)
 
     def is_back():
-        samples.append(site.usage())
+        samples.append(usage_without_alert_threads(site))
         return not samples[-1] - Counter(level)
 
     with suppress(AssertionError):
