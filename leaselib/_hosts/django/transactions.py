@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from importlib import import_module
 from typing import Any
 
 from leaselib._hosts.django.connections import existing_connections, uses_django
@@ -39,8 +40,7 @@ def default_atomic_connection(store_alias: str | None) -> Any | None:
 
 def is_in_atomic_block(connection: Any) -> bool:
     """Return whether a connection is inside `transaction.atomic()`."""
-    from django.db import transaction
-
+    transaction = import_module("django.db.transaction")  # PyInstaller would bundle Django for an import statement.
     try:
         transaction.get_rollback(connection.alias)  # This is the only documented call that depends on it.
     except transaction.TransactionManagementError:
