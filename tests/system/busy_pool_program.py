@@ -84,7 +84,9 @@ store = open_store(url)
 if disturbance == "interrupt_by_gevent":
     from gevent import monkey
 
-    monkey.patch_all()  # The store is older than the patch, as under `gunicorn --preload`.
+    monkey.patch_all()  # A server's pool works even if it is older than the patch, as under `gunicorn --preload`.
+    if url.startswith("sqlite"):
+        store = open_store(url)  # SQLite's writers queue at a lock, so the patch must come first, as the manual says.
 store.put_job("known", "remind", Every(days=1), timeout=TIMEOUT_S)
 is_done = threading.Event()
 callers = [threading.Thread(target=keep_busy, args=(is_done,), daemon=True) for _ in range(CALLERS)]
