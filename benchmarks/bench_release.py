@@ -1,6 +1,6 @@
 """Compare the scheduled runs per second of this checkout and earlier releases. This needs a full Git clone.
 
-    python benchmarks/bench_release.py [--stores redis postgres] [--releases 0.9.0] [--rounds 6] [--seconds 2]
+    python benchmarks/bench_release.py [--stores redis postgres] [--releases 1.0.0] [--rounds 6] [--seconds 2]
 
 The load is that of the "Runs" column in README.md. Each round measures all versions on one server, and every other
 round reverses their order. A ratio compares two measurements of one round, and is above 1 if this checkout is faster.
