@@ -11,6 +11,8 @@ from leaselib._hosts.internals import best_effort
 from leaselib._util.validation import suggest_name
 from leaselib.errors import ConfigurationError
 
+_JOINING = ("Django", "let enqueue() join the transaction of the database that the store's URL names")
+
 
 def check_alias(using: object) -> str:
     """Return the alias of one of the project's databases, or raise ConfigurationError."""
@@ -53,6 +55,28 @@ def commits_at_exit(connection: Any) -> bool:
     with best_effort("Django", "let enqueue() wait for the commit"):
         return bool(connection.commit_on_exit)
     return False
+
+
+def postgresql_login(connection: Any) -> tuple[Any, str | None] | None:
+    """Return the `ConnectionInfo` and the assumed role of an open PostgreSQL connection, or None for any other."""
+    with best_effort(*_JOINING):
+        if connection.vendor != "postgresql":
+            return None
+        session = connection.connection
+        if session is not None and not session.closed:
+            return session.info, connection.settings_dict["OPTIONS"].get("assume_role")
+    return None
+
+
+def write_locked_sqlite_path(connection: Any) -> str | None:
+    """Return the file of a SQLite connection whose transactions begin with the write lock, or None for any other."""
+    with best_effort(*_JOINING):
+        if connection.vendor != "sqlite":
+            return None
+        settings = connection.settings_dict
+        if str(settings["OPTIONS"].get("transaction_mode")).upper() in ("IMMEDIATE", "EXCLUSIVE"):
+            return str(settings["NAME"])
+    return None
 
 
 def is_in_test_case(connection: Any) -> bool:

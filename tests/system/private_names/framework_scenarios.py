@@ -454,6 +454,30 @@ with scheduler:
 probe.record("held")
 """,
 )
+ENQUEUING_BY_URL = script(
+    "enqueuing in the database that a URL names",
+    """
+import queue, django, probe
+from django.conf import settings
+from django.db import transaction
+from leaselib import Scheduler
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db", "OPTIONS": {"transaction_mode": "IMMEDIATE"}}
+settings.configure(DATABASES={"default": database})
+django.setup()
+scheduler, ended = Scheduler("sqlite:///shop.db", jitter=0), queue.Queue()
+scheduler.on("success", ended.put)
+scheduler.handler("welcome")(lambda: probe.record("finished"))
+scheduler.store.ping()
+
+with transaction.atomic():
+    # This callback runs before any that enqueue() adds.
+    transaction.on_commit(lambda: scheduler.view(name) and probe.record("held"))
+    name = scheduler.enqueue("welcome")
+with scheduler:
+    ended.get(timeout=40)
+""",
+)
 HELP = script(
     "help",
     """

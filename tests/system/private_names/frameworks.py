@@ -127,6 +127,10 @@ DJANGO = [
             ("commit_on_exit", "wait for the commit"),
         ]
     ),
+    *(
+        Entry("Django", name, word("django", name), uses.ENQUEUING_BY_URL, warning="join the transaction")
+        for name in ("vendor", "settings_dict")
+    ),
 ]
 
 FLASK = [
