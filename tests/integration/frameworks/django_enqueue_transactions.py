@@ -171,7 +171,7 @@ def test_calls_work_after_the_transactions_connection_was_closed():
     with transaction.atomic():
         connection.close()
         assert scheduler.put_job("after closing", "welcome", At(in_seconds(0)))
-        name = scheduler.enqueue("welcome") if connection.vendor == "postgresql" else ""
+        name = scheduler.enqueue("welcome")
     assert not is_visible(scheduler, name)
 
 
