@@ -18,8 +18,10 @@ as on a quick one. `_util.patience` implements that.
 
 A batch has the shortest limit of its requests. If it starts or renews a lease, it also ends after `SLOW_BATCH_FACTOR`
 times that limit in all, because the lease runs meanwhile. If the poll for stored jobs has failed beside a claim,
-its next round is therefore sent without claims. On Redis Cluster, a frozen node can use up a batch's time, so a scan
-may take up to `BRIEF_TIMEOUT_S` longer to read the records on the other nodes.
+its next round is therefore sent without claims.
+
+On Redis Cluster, a frozen node can use up a batch's time. The scan for expired leases may then take up to
+`BRIEF_TIMEOUT_S` longer, to read the records on the other nodes.
 
 Do not raise a limit to suit a slow store. After a failover, a connection stays silent until its limit ends, so a longer
 one costs leases, and outcomes at a shutdown.

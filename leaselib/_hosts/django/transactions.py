@@ -58,7 +58,7 @@ def commits_at_exit(connection: Any) -> bool:
 
 
 def postgresql_login(connection: Any) -> tuple[Any, str | None] | None:
-    """Return the `ConnectionInfo` and the assumed role of an open PostgreSQL connection, or None for any other."""
+    """Return the `ConnectionInfo` and the assumed role of a connection if it is an open one to PostgreSQL."""
     with best_effort(*_JOINING):
         if connection.vendor != "postgresql":
             return None
@@ -69,7 +69,7 @@ def postgresql_login(connection: Any) -> tuple[Any, str | None] | None:
 
 
 def write_locked_sqlite_path(connection: Any) -> str | None:
-    """Return the file of a SQLite connection whose transactions begin with the write lock, or None for any other."""
+    """Return a connection's file if it uses SQLite and its transactions begin with the write lock."""
     with best_effort(*_JOINING):
         if connection.vendor != "sqlite":
             return None
