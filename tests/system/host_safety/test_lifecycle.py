@@ -127,7 +127,10 @@ def end_process(site, server, host, event, pid):
     if event == STOP:
         server.terminate()
     elif event == CTRL_C:
+        server.send_signal(signal.SIGSTOP)  # A busy machine needs more than the reloader's quarter of a second.
         os.killpg(server.pid, signal.SIGINT)
+        until(lambda: has_exited(pid), "the job's process to exit by itself", PATIENCE_S)
+        server.send_signal(signal.SIGCONT)
     elif event == STOP_ALL:
         os.killpg(server.pid, signal.SIGTERM)
         until(lambda: site.facts("stopping") or has_exited(pid), "the scheduler to stop", PATIENCE_S)
@@ -248,6 +251,16 @@ def test_release_0_7_starts_no_jobs(tmp_path, release_0_7, obstacle):
 def test_release_0_7_cuts_off_the_job(tmp_path, release_0_7, name, event, in_request):
     with pytest.raises(AssertionError, match="did not finish once"):
         check_end(tmp_path, HOSTS[name], "plain", event, in_request, checkout=release_0_7)
+
+
+@pytest.mark.release
+def test_check_notices_a_process_that_exits_at_once_on_ctrl_c(tmp_path):
+    (tmp_path / "abrupt.py").write_text(
+        "import os, signal\nfrom web import app\nsignal.signal(signal.SIGINT, lambda *_: os._exit(1))"
+    )
+    host = HOSTS["flask run"]._replace(command="flask --app abrupt run --debug --port {PORT}")
+    with pytest.raises(AssertionError, match="did not finish once"):
+        check_end(tmp_path, host, "flask", CTRL_C, in_request=False)
 
 
 def test_every_server_in_the_manual_is_covered():
