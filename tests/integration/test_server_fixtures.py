@@ -34,4 +34,4 @@ def test_killed_postgres_server_frees_its_shared_memory_and_recovers_as_after_a_
         server.kill()
         assert shmget(key, 0, 0) != segment
         server.start()
-        assert "automatic recovery" in server.log_tail()
+        assert "automatic recovery" in (server.folder / "postgres.log").read_text(errors="replace")
