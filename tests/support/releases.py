@@ -19,7 +19,8 @@ RELEASE_0_7 = "ee698593"
 RELEASE_0_8 = "62eb3865"
 RELEASE_0_9 = "5e1f780a"
 RELEASE_1_0 = "4620bcec"
-PREVIOUS_RELEASE = RELEASE_1_0
+RELEASE_1_1 = "4f20e768"
+PREVIOUS_RELEASE = RELEASE_1_1
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -33,6 +34,7 @@ RELEASES = (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_1_0,
+    RELEASE_1_1,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 
