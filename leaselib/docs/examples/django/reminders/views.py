@@ -62,6 +62,7 @@ def find_export_job(name: str) -> JobView:
     return job
 
 
+@transaction.non_atomic_requests  # Under ATOMIC_REQUESTS, each poll would need two database connections at once.
 def show_export(request: HttpRequest, name: str) -> HttpResponse:
     try:
         return render(request, "reminders/export.html", {"job": find_export_job(name)})
@@ -71,6 +72,7 @@ def show_export(request: HttpRequest, name: str) -> HttpResponse:
         return HttpResponse("The export's state is unavailable. This page will try again.", headers={"Refresh": "5"})
 
 
+@transaction.non_atomic_requests
 def download_export(_request: HttpRequest, name: str) -> FileResponse:
     job = find_export_job(name)
     if job.state != "success":
