@@ -18,10 +18,9 @@ from leaselib._model.later_tries import Step
 from leaselib._model.metadata import MetadataChanges
 from leaselib._model.missing import edits
 from leaselib._model.records import JobState, truncate_error
+from leaselib._model.registry import VERSION_LENGTH
 from leaselib._model.requests import GetJobStates, UpdateJobMetadata
 from leaselib.errors import StoreError
-
-_VERSION_LENGTH = 16
 
 
 class NextTry(PendingRequest[list[JobState | StoreError]]):
@@ -64,7 +63,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         elif step is Step.WITHDRAW_TRY:
             changes = later_tries.withdrawal(state, store_ms)
         outbox = self._shard.outbox
-        self._sent_version = self._shard.random.token()[-_VERSION_LENGTH:]
+        self._sent_version = self._shard.random.token()[-VERSION_LENGTH:]
         changes["version"] = self._sent_version
         update = UpdateJobMetadata.of(state.job, changes, later_tries.try_guard(state))
         outbox.send(Query(update, lambda *_: outbox.send(self), self.on_error, uses_entry_table=True))

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from functools import partial
+import itertools
+import os
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache, partial
 from typing import Any
 
 from leaselib._config.options import OPTION_NAMES, STORABLE_OPTIONS
 from leaselib._hosts.django import transactions
+from leaselib._model import generated_names
 from leaselib._model.records import JobState
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
@@ -17,7 +20,7 @@ from leaselib._operations.updates import Change, update_job
 from leaselib._util import clock, randomness
 from leaselib._util.clock import from_ms
 from leaselib._util.foreign_options import unknown_enqueue_option
-from leaselib._util.validation import MAX_NAME_LENGTH, Duration, check_name, duration_ms
+from leaselib._util.validation import Duration, check_name, duration_ms
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.schedules import At
 
@@ -39,8 +42,8 @@ class NewOneOff(Put):
         options: Mapping[str, Any],
     ) -> None:
         self.delay_ms = duration_ms("delay", delay, min_ms=0)
-        suffix = f":{randomness.SYSTEM.token()}"
-        name = check_name("handler", handler)[: MAX_NAME_LENGTH - len(suffix)] + suffix
+        serial = next(_serial_numbers(os.getpid()))
+        name = generated_names.build(check_name("handler", handler), serial, randomness.SYSTEM.token())
         super().__init__(store, name, handler, At(from_ms(0)), kwargs, retention, **options)
 
     def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
@@ -49,6 +52,12 @@ class NewOneOff(Put):
         self.schedule = At(from_ms(now_ms + self.delay_ms))
         self._definition = self._definition._replace(schedule=self.schedule.describe())
         return super().plan_edit(state, now_ms)
+
+
+@cache
+def _serial_numbers(_process_id: int) -> Iterator[int]:
+    """Return a process's counter. It begins at random, so that the shortened names of forked workers differ."""
+    return itertools.count(round(randomness.SYSTEM.uniform(0, 2**31)))
 
 
 def check_option_names(options: Mapping[str, Any]) -> None:

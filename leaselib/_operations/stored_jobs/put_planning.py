@@ -16,14 +16,13 @@ from leaselib.schedules import At, Schedule, parse_schedule, schedule_warnings
 
 SAME_TIME_MS = 1_000
 """Concurrent puts of a one-off are interchangeable if their times differ by at most this much."""
-_VERSION_LENGTH = 16
 _OUTCOME_KEYS = (*edits.KEYS, "changed", registry.IMPORTED_SCHEDULE_KEY)
 """What a new job does not inherit from an earlier job of its name."""
 
 
 def new_version() -> str:
     """Return a random version for a definition. The store refuses claims that carry any other."""
-    return randomness.SYSTEM.token()[:_VERSION_LENGTH]
+    return randomness.SYSTEM.token()[: registry.VERSION_LENGTH]
 
 
 def plan_put(

@@ -1,0 +1,69 @@
+"""Build and recognize the names that `enqueue` generates: the handler's name, a colon and 32 hexadecimal digits.
+
+| digits | content | purpose |
+| --- | --- | --- |
+| 8 | a serial number | Jobs with the same time start in the order of their names, and so in that of the calls. |
+| 18 | random | The name is unique, and cannot be guessed. |
+| 6 | a checksum | A user's own name, such as `receipt:` with an order's UUID, does not pass for a generated one. |
+
+In release 1.1, all 32 digits were random.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+
+from leaselib._model.records import JobState
+from leaselib._model.registry import VERSION_LENGTH
+from leaselib._util.validation import MAX_NAME_LENGTH
+
+_SERIAL_DIGITS, _RANDOM_DIGITS, _CHECKSUM_DIGITS = 8, 18, 6
+_MAX_PREFIX_LENGTH = MAX_NAME_LENGTH - len(":") - _SERIAL_DIGITS - _RANDOM_DIGITS - _CHECKSUM_DIGITS
+_TOKEN = re.compile("[0-9a-f]{32}")
+_RANDOM_UUID = re.compile(".{12}4.{3}[89ab].{15}")
+
+
+def build(handler: str, serial: int, random_token: str) -> str:
+    """Return the name for a new job of a handler."""
+    unchecked = f"{handler[:_MAX_PREFIX_LENGTH]}:{_last_digits(serial, _SERIAL_DIGITS)}{random_token[:_RANDOM_DIGITS]}"
+    return _with_checksum(unchecked)
+
+
+def split(name: str) -> tuple[str, str] | None:
+    """Return the parts before and after the colon if any release may have generated this name, and otherwise None."""
+    prefix, _, token = name.rpartition(":")
+    if not prefix or not _TOKEN.fullmatch(token):
+        return None
+    is_users_uuid = _RANDOM_UUID.fullmatch(token) and not _has_checksum(name)
+    return None if is_users_uuid else (prefix, token)
+
+
+def shorten(name: str) -> str:
+    """Shorten a generated name for display, as Git shortens a hash. Return any other name unchanged."""
+    if (parts := split(name)) is None:
+        return name
+    prefix, token = parts
+    return f"{prefix}:{token[:_SERIAL_DIGITS]}"
+
+
+def was_enqueued(state: JobState) -> bool:
+    """Return whether `enqueue` has named a stored job. For a job that release 1.1 stored, only the form can tell."""
+    parts, facts = split(state.job), state.facts
+    if parts is None or facts.handler is None or facts.version is None:
+        return False
+    prefix, _ = parts
+    predates_checksums = len(facts.version) > VERSION_LENGTH
+    return prefix == facts.handler[:_MAX_PREFIX_LENGTH] and (predates_checksums or _has_checksum(state.job))
+
+
+def _has_checksum(name: str) -> bool:
+    return name == _with_checksum(name[:-_CHECKSUM_DIGITS])
+
+
+def _with_checksum(text: str) -> str:
+    return text + _last_digits(zlib.crc32(text.encode(errors="replace")), _CHECKSUM_DIGITS)
+
+
+def _last_digits(number: int, count: int) -> str:
+    return f"{number:0{count}x}"[-count:]
