@@ -1,4 +1,4 @@
-"""The heartbeat threads: one for each worker, and therefore one for each running attempt.
+"""The heartbeat threads: one for each pool thread, and therefore one for each running attempt.
 
 The threads share their work so that heartbeats are batched. One of them, the timekeeper, sleeps until a heartbeat or a
 deadline is due, while the others stand by. Before it sends a batch, it wakes another thread to keep time. Deadlines
@@ -36,22 +36,22 @@ class Heartbeats:
         self._thread_numbers = itertools.count(1)
         self._thread_count = 0
         self._worker_count = 0
-        self._min_threads = 1  # A result that awaits a retry needs heartbeats after its worker has exited.
+        self._min_threads = 1  # A result that awaits a retry needs heartbeats after its pool thread exits.
 
     def add_worker(self) -> None:
-        """Provide a thread for one more worker, or raise RuntimeError."""
+        """Provide a heartbeat thread for one more pool thread, or raise RuntimeError."""
         if self._thread_count <= self._worker_count:
             self._group.spawn(f"beat-{next(self._thread_numbers)}", self._run)
             self._thread_count += 1
         self._worker_count += 1
 
     def remove_worker(self) -> None:
-        """Let the thread of a worker exit."""
+        """Let the heartbeat thread of one pool thread exit."""
         self._worker_count -= 1
         self.alarm.wake()
 
     def close(self) -> None:
-        """Let the last thread exit with the last worker."""
+        """Let the last heartbeat thread exit with the last pool thread."""
         self._min_threads = 0
         self.alarm.wake()
 

@@ -14,7 +14,7 @@ class RuntimeSettings(NotificationSettings):
 
     Attributes:
         timing: The core's intervals and timeouts.
-        worker_idle_s: Idle time after which a worker thread exits.
+        worker_idle_s: Idle time after which a pool thread exits.
         error_pause_s: Pause after an internal error, which prevents a busy loop.
         stall_ms: Delay of a scheduler thread or a claimed attempt after which `health()` reports a stall.
         health_lock_s: Time that `health()` waits for the engine lock before it reports a stall.

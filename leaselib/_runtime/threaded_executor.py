@@ -19,7 +19,7 @@ from leaselib._util import clock
 
 
 class ThreadedExecutor(Executor):
-    """Executes one attempt on a worker thread. Checks and waits do not normally need the engine lock."""
+    """Executes one attempt on a pool thread. Checks and waits do not normally need the engine lock."""
 
     def __init__(
         self, attempt: ActiveAttempt, shard: SchedulerThread, group: ThreadGroup, heartbeats: Heartbeats

@@ -1,13 +1,13 @@
 """A thread pool with one queue and one condition.
 
-Invariant: while the queue is not empty, a woken or new worker has yet to inspect it, or `spawn_error` is set.
+Invariant: while the queue is not empty, a woken or new thread has yet to inspect it, or `spawn_error` is set.
 
 Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
-a particular worker, and a worker exits only if it finds the queue empty, so an idle timeout cannot lose a task.
+a particular thread, and a thread exits only if it finds the queue empty, so an idle timeout cannot lose a task.
 
-Workers wake one at a time, each waking the next, so no task waits behind a long one.
+Threads wake one at a time, each waking the next, so no task waits behind a long one.
 
-`ThreadPoolExecutor` is unsuitable because it joins its workers before exit hooks can hand their runs over.
+`ThreadPoolExecutor` is unsuitable because it joins its threads before exit hooks can hand their runs over.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ class WorkerPool(Generic[Task]):
         condition: A condition on which only this pool waits.
         run: Runs a task. It releases the lock while it blocks, and does not raise.
         spawn: Starts a thread that calls its argument, or raises RuntimeError.
-        idle_timeout_s: Idle time after which a worker exits.
+        idle_timeout_s: Idle time after which a thread exits.
 
     Attributes:
-        queue: The tasks that no worker has taken yet, oldest first.
+        queue: The tasks that no thread has taken yet, oldest first.
         spawn_error: Why a needed thread could not be started. Tasks stay queued, and `wake_one` tries again.
     """
 
@@ -60,12 +60,12 @@ class WorkerPool(Generic[Task]):
         self.wake_one()
 
     def close(self) -> None:
-        """Make workers exit as soon as the queue is empty."""
+        """Make threads exit as soon as the queue is empty."""
         self._closed = True
         self._condition.notify_all()
 
     def wake_one(self) -> None:
-        """Wake or start a worker if a task needs one."""
+        """Wake or start a thread if a task needs one."""
         self.spawn_error = None
         if self._wakeup_pending or not self.queue:
             return
@@ -80,7 +80,7 @@ class WorkerPool(Generic[Task]):
         self._wakeup_pending = True
 
     def provide_worker(self) -> None:
-        """Start a worker unless one is free, or raise RuntimeError."""
+        """Start a thread unless one is free, or raise RuntimeError."""
         if not (self._idle_workers or self._wakeup_pending or self._closed):
             self._spawn(self._work)
             self._wakeup_pending = True
@@ -97,7 +97,7 @@ class WorkerPool(Generic[Task]):
         return task
 
     def wait_for_task(self, timeout_s: float) -> bool:
-        """In a worker, wait until there is a task, the time passes or the pool closes. Return whether there is one."""
+        """In a thread, wait until there is a task, the time passes or the pool closes. Return whether there is one."""
         timed_out = False
         while not (self.queue or timed_out or self._closed):
             self._idle_workers += 1

@@ -63,7 +63,7 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
 
 
 class _HealthCollector(Collector):
-    """Whether an instance is stalled, its workers, and the number and total duration of its calls to the store."""
+    """Whether an instance is stalled, its threads, and the number and total duration of its calls to the store."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -76,7 +76,7 @@ class _HealthCollector(Collector):
         yield GaugeMetricFamily("leaselib_workers", "This instance's max_workers.", self._scheduler.max_workers)
         yield GaugeMetricFamily(
             "leaselib_busy_workers",
-            "This instance's workers that are running a handler.",
+            "This instance's threads that are running a handler.",
             health.attempts_running - health.handlers_hung,
         )
         yield SummaryMetricFamily(

@@ -96,7 +96,7 @@ groups:
           severity: warning
         annotations:
           summary: "The jobs of {{ $labels.job_name }} become due faster than they are run"
-          description: "The oldest has waited {{ $value | humanizeDuration }}. Add workers or instances, or check the handler's max_workers."
+          description: "The oldest has waited {{ $value | humanizeDuration }}. Add threads or instances, or check the handler's max_workers."
 
       - alert: LeaselibHandlerMissing
         expr: group by (job, job_name) (leaselib_handler_overdue_jobs > 0 and leaselib_handler_instances == 0)

@@ -1,1 +1,1 @@
-"""What an instance remembers about its jobs, claims, attempts and workers."""
+"""What an instance remembers about its jobs, claims, attempts and threads."""

@@ -1,4 +1,4 @@
-"""Worker accounting. A claim is sent only with a reserved worker, so a won run never waits for another handler."""
+"""Thread accounting. A claim is sent only with a reserved thread, so a won run never waits for another handler."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class WorkerCapacity:
 
     @property
     def free(self) -> int:
-        """The number of workers that are not reserved."""
+        """The number of threads that are not reserved."""
         return self.size - self.reserved
 
 
@@ -26,12 +26,12 @@ class Source:
     """The jobs that share a turn: those of one stored-job handler, or all jobs in code.
 
     Attributes:
-        limit: The most workers that it may have at once.
-        running: The workers that it has, for running attempts and for claims in flight.
+        limit: The most threads that it may have at once.
+        running: The threads that it has, for running attempts and for claims in flight.
         running_short: How many of them it has for runs that were expected to be short.
         last_turn: The serial number of its latest regular turn.
         last_any_turn: The serial number of its latest turn, including the extra ones for short jobs.
-        shortage_ms: When one of its claims was last seen waiting for a worker.
+        shortage_ms: When one of its claims was last seen waiting for a thread.
     """
 
     limit: int
@@ -43,7 +43,7 @@ class Source:
 
 
 class Reservation:
-    """The right to one worker. It passes from a claim to the attempt that the claim wins."""
+    """The right to one thread. It passes from a claim to the attempt that the claim wins."""
 
     __slots__ = ("_capacity", "_is_held", "_is_short", "_source")
 
@@ -57,7 +57,7 @@ class Reservation:
         source.running_short += self._is_short
 
     def release(self) -> None:
-        """Free the worker. Further calls have no effect."""
+        """Free the thread. Further calls have no effect."""
         if self._is_held:
             self._is_held = False
             self._capacity.reserved -= 1

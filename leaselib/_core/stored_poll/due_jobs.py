@@ -47,7 +47,7 @@ class DueJobs:
         instance.set_aside.prune(now_ms)
 
     def scans_to_continue(self, now_ms: int) -> list[DueScan]:
-        """Return the scans that should continue now. Jobs that are still being loaded will need workers first."""
+        """Return the scans that should continue now. Jobs that are still being loaded will need threads first."""
         scans = [scan for scan in self._scans.values() if scan.has_more]
         if not scans or self._instance.host.stopping or self._is_loading_jobs(now_ms):
             return []

@@ -80,7 +80,7 @@ class DueScan:
             self._read_page(self._start, budget, limit, now_ms)
 
     def _budget(self) -> int:
-        """Return how many jobs may wait for a worker: about as many as were needed in the last round."""
+        """Return how many jobs may wait for a thread: about as many as were needed in the last round."""
         needed = max(self._loaded_in_last_round, len(self._loaded))
         return min(max(needed, MIN_WAITING_PER_WORKER * self._instance.capacity.size), MAX_WAITING_JOBS)
 

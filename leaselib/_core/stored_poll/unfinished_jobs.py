@@ -79,5 +79,5 @@ class AbandonedJobs:
                 if job.stays_loaded:
                     continue  # The expired-lease scan covers jobs in code.
                 if any(claim.due_ms is None for claim in job.takeovers.values()):
-                    continue  # A takeover is already waiting for a worker, or in flight.
+                    continue  # A takeover is already waiting for a thread, or in flight.
             self._instance.host.load_job(name)

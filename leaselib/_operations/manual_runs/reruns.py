@@ -161,7 +161,7 @@ class Reruns(StartingAction):
             raise refusal("overlap", f"{rerun} is already running.")
         if slot_ms in run_requests.slots_being_rerun(state, self._now_ms()):
             self._await_replicas(state.job)  # It may be the caller's own request, which the replicas still lack.
-            raise refusal("busy", f"{rerun} is already queued. It waits for a worker, or for the end of a pause.")
+            raise refusal("busy", f"{rerun} is already queued. It waits for a thread, or for the end of a pause.")
 
     def _check_no_hung_call(
         self, job: str, slot_ms: int, advice: str = "Restart its instance, or name the slot to run it anyway."
