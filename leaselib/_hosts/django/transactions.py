@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
 from leaselib._hosts.django.connections import existing_connections, uses_django
 from leaselib._hosts.internals import best_effort
+from leaselib._hosts.stack import current_stack, function_of
 from leaselib._util.validation import suggest_name
 from leaselib.errors import ConfigurationError
 
@@ -24,12 +26,14 @@ def check_alias(using: object) -> str:
     return using
 
 
+def _used_connections() -> list[Any]:
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    return [] if connections is None or not uses_django() else existing_connections(connections)
+
+
 def atomic_connection(alias: str | None) -> Any | None:
     """Return this thread's connection to a database if it is inside `atomic()`. This connects to no database."""
-    connections = getattr(sys.modules.get("django.db"), "connections", None)
-    if connections is None or not uses_django():
-        return None
-    for connection in existing_connections(connections):
+    for connection in _used_connections():
         if connection.alias == alias and is_in_atomic_block(connection):
             return connection
     return None
@@ -38,6 +42,33 @@ def atomic_connection(alias: str | None) -> Any | None:
 def default_atomic_connection(store_alias: str | None) -> Any | None:
     """Return the connection whose transaction a job follows by default: that of the store's database, or `default`."""
     return atomic_connection(store_alias) or atomic_connection("default")
+
+
+def aliases_in_transaction() -> list[str]:
+    """Return the databases on which this thread is inside `atomic()`, other than that of a `TestCase`."""
+    return [each.alias for each in _used_connections() if is_in_atomic_block(each) and not is_in_test_case(each)]
+
+
+def is_in_commit_callback() -> bool:
+    """Return whether the caller is an `on_commit` callback. Those run while `atomic()` exits."""
+    return ("django.db.transaction", "__exit__") in map(function_of, current_stack())
+
+
+def call_after_commit(connection: Any, callback: Callable[[], None]) -> None:
+    """Call a function after a connection's commit if Django will announce that, and otherwise now."""
+    atomic = None if connection is None else atomic_connection(_alias_of(connection))
+    if atomic is not None and not is_in_test_case(atomic) and commits_at_exit(atomic):
+        atomic.on_commit(callback)
+    else:
+        callback()
+
+
+def _alias_of(connection: Any) -> str | None:
+    """Return the alias of one of Django's connections, or of the driver's connection inside it."""
+    for used in _used_connections():
+        if getattr(used, "connection", None) is connection:
+            return str(used.alias)
+    return getattr(connection, "alias", None)
 
 
 def is_in_atomic_block(connection: Any) -> bool:

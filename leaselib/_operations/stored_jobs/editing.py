@@ -182,9 +182,9 @@ class StoredJobs:
         self._timeout = timeout
         self._settler = Settler(store, timeout, connection)
 
-    def put(self, put: Put) -> bool:
-        """Put one job, and return whether it changed."""
-        return self._put_batch({put.name: put}) == 1
+    def put(self, *puts: Put) -> bool:
+        """Put one job or one batch, and return whether anything changed."""
+        return self._put_batch({put.name: put for put in puts}) > 0
 
     def put_many(self, jobs: Iterable[PutArguments]) -> int:
         """Put jobs in batches, and return how many changed."""

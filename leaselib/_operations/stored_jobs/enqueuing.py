@@ -9,19 +9,21 @@ from functools import cache, partial
 from typing import Any
 
 from leaselib._config.options import OPTION_NAMES, STORABLE_OPTIONS
-from leaselib._hosts.django import transactions
+from leaselib._hosts.django import commit_groups, transactions
 from leaselib._model import generated_names
 from leaselib._model.records import JobState
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
+from leaselib._operations.stored_jobs.open_transactions import warn_about_other_databases
 from leaselib._operations.stored_jobs.put_planning import plan_delete
 from leaselib._operations.stored_jobs.rollbacks import TestCaseRollbacks
+from leaselib._operations.stored_jobs.separate_writes import CommittedJob, write_after_commit, write_now
 from leaselib._operations.updates import Change, update_job
-from leaselib._util import clock, randomness
+from leaselib._util import randomness
 from leaselib._util.clock import from_ms
 from leaselib._util.foreign_options import unknown_enqueue_option
 from leaselib._util.validation import Duration, check_name, duration_ms
-from leaselib.errors import ConfigurationError, StoreError
+from leaselib.errors import ConfigurationError
 from leaselib.schedules import At
 
 _PARAMETERS = ("kwargs", "delay", "retention", "connection", "using")
@@ -77,70 +79,39 @@ def enqueue(
     wake_instance: Callable[[], None],
     rollbacks: TestCaseRollbacks,
 ) -> None:
-    """Store a job now, in a transaction or after a commit. `wake_instance` follows the write, and a known commit."""
+    """Store a job now, in a transaction or after a commit. Call `wake_instance` once a poll can find it."""
 
-    def put(in_transaction_of: Any = None, *, is_after_commit: bool = False) -> None:
-        if in_transaction_of is not None:
-            StoredJobs(store, connection=in_transaction_of, timeout=timeout).put(job)
+    def write(in_transaction_of: Any) -> None:
+        if in_transaction_of is None:
+            write_now(store, job, timeout)
         else:
-            try:
-                _put_despite_a_lost_connection(store, job, timeout)
-            except StoreError as error:
-                raise _name_the_job(error, job, is_after_commit=is_after_commit) from error
-        wake_instance()
+            StoredJobs(store, connection=in_transaction_of, timeout=timeout).put(job)
+        transactions.call_after_commit(in_transaction_of, wake_instance)
 
     atomic = _atomic_connection(store, connection, using)
     if atomic is None:
-        put(connection)
+        write(connection)
     elif transactions.is_in_test_case(atomic):
-        put(connection)
+        write(connection)
         rollbacks.on_rollback(atomic, partial(update_job, store, job.name, plan_delete, timeout=timeout))
-    elif connection is not None or store._can_join_transaction_of(atomic):
-        put(atomic if connection is None else connection)
-        if transactions.commits_at_exit(atomic):
-            atomic.on_commit(wake_instance)
+    elif connection is not None:
+        write(connection)
+    elif store._can_join_transaction_of(atomic):
+        write(atomic)
     elif transactions.commits_at_exit(atomic):
-        atomic.on_commit(lambda: put(is_after_commit=True))
+        write_together = partial(write_after_commit, store, timeout=timeout)
+        commit_groups.on_commit(atomic, CommittedJob(job, wake_instance), write_together, key=store)
     else:
-        put()  # Autocommit is off, so Django would not call back at the commit.
+        write(None)  # Autocommit is off, so Django would not call back at the commit.
 
 
 def _atomic_connection(store: Storage, connection: Any, using: str | None) -> Any | None:
     """Return the Django connection whose transaction the job follows, if that is inside `atomic()`."""
     if using is None:
-        return transactions.default_atomic_connection(store._django_database)
+        atomic = transactions.default_atomic_connection(store._django_database)
+        if atomic is None and connection is None:
+            warn_about_other_databases()
+        return atomic
     if connection is not None:
         raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")
     return transactions.atomic_connection(transactions.check_alias(using))
-
-
-def _put_despite_a_lost_connection(store: Storage, job: NewOneOff, timeout: float) -> None:
-    """Store a job, and repeat that once after an early failure. Only this call can do so under the same name."""
-    jobs = StoredJobs(store, connection=None, timeout=timeout)
-    started_ms = clock.SYSTEM.boot_ms()
-    try:
-        jobs.put(job)
-    except StoreError as error:
-        timeout_ms = timeout * 1000
-        has_failed_early = clock.SYSTEM.boot_ms() - started_ms < timeout_ms / 2  # A timeout is not waited for twice.
-        may_have_expired = job.retention_ms < 2 * timeout_ms  # A job that has run and is gone would be stored again.
-        if not error.transient or not has_failed_early or may_have_expired:
-            raise
-        jobs.put(job)
-
-
-def _name_the_job(error: StoreError, job: NewOneOff, *, is_after_commit: bool) -> StoreError:
-    """Return an error with the job's name. `view` could overtake a delayed write, so only that name is safe to use."""
-    advice = "To store it without running it twice, pass that name to put_job() with replace=False."
-    if is_after_commit:
-        advice += (
-            " The transaction has committed. Django skips its later on_commit callbacks, so repeat its later calls of "
-            "enqueue()."
-        )
-    return StoreError(
-        f"The job {job.name!r} of handler {job.handler!r} may not be stored. {advice} {error}",
-        transient=error.transient,
-        job=job.name,
-        unreplicated=error.unreplicated,
-        locked=error.locked,
-    )

@@ -38,3 +38,21 @@ def _warn_once(handler: str, *, can_join: bool) -> None:
         handler,
         "pass that database's connection=" if can_join else "call put_job() in transaction.on_commit()",
     )
+
+
+def warn_about_other_databases() -> None:
+    """Warn, once for each database, about an open transaction that `enqueue` does not follow by default."""
+    for alias in transactions.aliases_in_transaction():
+        if not transactions.is_in_commit_callback():  # Such a caller has chosen the commit to wait for.
+            _suggest_using(alias)
+
+
+@lru_cache
+def _suggest_using(alias: str) -> None:
+    _log.warning(
+        "enqueue() does not wait for the open transaction of database %r, so its job can start before that commits, "
+        "or after a rollback. To wait for it, pass using=%r. If the job does not need those rows, pass "
+        "using='default'.",
+        alias,
+        alias,
+    )

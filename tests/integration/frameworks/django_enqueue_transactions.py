@@ -111,7 +111,17 @@ def test_local_instance_looks_for_the_job_after_the_commit(scheduler):
 
     with mock.patch.object(scheduler._internals, "poll_stored_jobs", poll), transaction.atomic():
         scheduler.enqueue("welcome")
-    assert seen[-1] is False
+    assert seen == [False]
+
+
+def test_write_on_djangos_connection_wakes_the_instance_only_after_the_commit(joined):
+    with mock.patch.object(joined._internals, "poll_stored_jobs") as poll, transaction.atomic():
+        joined.enqueue("welcome", connection=connection)
+        joined.enqueue("welcome", connection=connection.connection)
+        joined.put_job("one", "welcome", At(in_seconds(0)), connection=connection)
+        joined.put_jobs([("many", "welcome", At(in_seconds(0)))], connection=connection)
+        assert not poll.called
+    assert poll.call_count == 4
 
 
 def url_of_default(**changes):
@@ -181,6 +191,20 @@ def test_using_names_the_transaction_that_counts(scheduler):
         unrelated = scheduler.enqueue("welcome")
         assert [is_visible(scheduler, following), is_visible(scheduler, unrelated)] == [False, True]
     assert is_visible(scheduler, following)
+
+
+def test_transaction_that_is_not_followed_gets_one_warning(scheduler, caplog):
+    open_transactions._suggest_using.cache_clear()
+    with transaction.atomic(using="other"):
+        scheduler.enqueue("welcome", using="other")
+        scheduler.enqueue("welcome", using="default")
+        with transaction.atomic():
+            scheduler.enqueue("welcome")
+            transaction.on_commit(lambda: scheduler.enqueue("welcome"))
+        assert "using=" not in caplog.text
+        scheduler.enqueue("welcome")
+        scheduler.enqueue("receipt")
+    assert caplog.text.count("using='other'") == 1
 
 
 def test_store_in_a_database_of_its_own_follows_that_or_else_the_default_one():

@@ -41,6 +41,20 @@ def test_each_kind_of_transaction(project, servers):
         assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
 
 
+@pytest.mark.parametrize("kind", ["sqlite", "redis", "redis-cluster", "postgres"])
+def test_jobs_of_one_commit(project, kind):
+    servers = {
+        "redis": redis_servers.RedisServer,
+        "redis-cluster": redis_servers.RedisCluster,
+        "postgres": postgres_servers.postgres_server,
+    }
+    with ExitStack() as stack:
+        store = "sqlite:///jobs.db" if kind == "sqlite" else stack.enter_context(servers[kind]()).url()
+        project.environment.update(SHOP_STORE=store)
+        copy("django_enqueue_commits.py", project)
+        assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
+
+
 @pytest.mark.parametrize(
     ("runner", "setting"),
     [

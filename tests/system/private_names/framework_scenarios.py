@@ -478,6 +478,30 @@ with scheduler:
     ended.get(timeout=40)
 """,
 )
+ENQUEUING_AFTER_COMMIT = script(
+    "enqueuing many jobs in a separate store",
+    """
+import queue, django, probe
+from unittest import mock
+from django.conf import settings
+from django.db import transaction
+from leaselib import Scheduler
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
+django.setup()
+scheduler, ended = Scheduler("sqlite:///separate.db", jitter=0), queue.Queue()
+scheduler.on("success", ended.put)
+scheduler.handler("welcome")(lambda: probe.record("finished"))
+
+with mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch) as send, transaction.atomic():
+    names = [scheduler.enqueue(handler) for handler in ["digest"] * 19 + ["welcome"]]
+assert all(map(scheduler.view, names))
+if send.call_count < 20:
+    probe.record("held")
+with scheduler:
+    ended.get(timeout=40)
+""",
+)
 HELP = script(
     "help",
     """

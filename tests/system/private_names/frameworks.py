@@ -119,6 +119,7 @@ DJANGO = [
     Entry("Django", "_TestState", word("django", "_TestState"), uses.TEST_SUITE),
     Entry("Django", "saved_data", word("django", "saved_data"), uses.TEST_SUITE),
     Entry("Django", "run_on_commit", word("django", "run_on_commit"), uses.TEST_SUITE, warning="roll back"),
+    Entry("Django", "run_on_commit", word("django", "run_on_commit"), uses.ENQUEUING_AFTER_COMMIT, warning="batches"),
     *(
         Entry("Django", name, word("django", name), uses.ENQUEUING_TESTS, warning=warning)
         for name, warning in [

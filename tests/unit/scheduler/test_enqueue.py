@@ -182,8 +182,42 @@ def test_lost_reply_stores_one_job_without_an_error(store, earlier_jobs):
     assert sorted(job.name for job in scheduler.find_jobs()) == sorted(names)
 
 
-def test_error_names_the_job_that_may_be_stored(scheduler):
-    with losing_replies(scheduler.store, 2), pytest.raises(StoreError, match="replace=False") as raised:
+@pytest.fixture
+def slept(monkeypatch):
+    """The seconds of each sleep. Only sleeping moves the boot clock, and it takes no real time."""
+    seconds = []
+    monkeypatch.setattr(clock, "sleep", seconds.append)
+    monkeypatch.setattr(type(clock.SYSTEM), "boot_ms", lambda _: round(1000 * sum(seconds)))
+    return seconds
+
+
+def test_restart_of_the_store_stores_one_job_without_an_error(scheduler, slept):
+    with losing_replies(scheduler.store, 20):
+        name = scheduler.enqueue("export")
+    assert [job.name for job in scheduler.find_jobs()] == [name]
+
+
+def test_only_the_first_call_of_an_outage_waits(scheduler, slept):
+    waits = []
+    for pause_s in (0, 1, 50, 50, 61):
+        slept.append(pause_s)
+        scheduler.enqueue("export")  # As on a cluster whose other nodes work.
+        before = sum(slept)
+        with losing_replies(scheduler.store, 100), pytest.raises(StoreError):
+            scheduler.enqueue("export")
+        waits.append(round(sum(slept) - before))
+    assert waits == [3, 0, 0, 0, 3]
+
+
+def test_wait_for_a_restart_ends_although_a_test_has_frozen_the_clock(scheduler, slept, monkeypatch):
+    monkeypatch.setattr(type(clock.SYSTEM), "boot_ms", lambda _: 0)
+    with losing_replies(scheduler.store, 100), pytest.raises(StoreError):
+        scheduler.enqueue("export")
+    assert round(sum(slept)) == 3
+
+
+def test_error_names_the_job_that_may_be_stored(scheduler, slept):
+    with losing_replies(scheduler.store, 100), pytest.raises(StoreError, match="replace=False") as raised:
         scheduler.enqueue("export")
     assert scheduler.put_job(raised.value.job, "export", At(START), replace=False) is False
     assert [job.name for job in scheduler.find_jobs()] == [raised.value.job]

@@ -1,0 +1,63 @@
+"""Handle the items of adjacent `on_commit` callbacks together.
+
+Each item keeps a callback of its own, so Django alone decides what a rollback discards. Django empties its list before
+it calls the callbacks, so each is linked to its predecessor when it is added. The list is only read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+from leaselib._hosts.internals import best_effort
+
+T = TypeVar("T")
+
+
+def on_commit(connection: Any, item: T, handle: Callable[[list[T]], None], *, key: object) -> None:
+    """Handle an item after the commit. Items with one `key` can share a call, unless a callback lies between them."""
+    member = _Member(item, handle, key)
+    connection.on_commit(member.after_commit)
+    with best_effort("Django", "store the jobs of a transaction in batches"):
+        if len(connection.run_on_commit) < 2:
+            return
+        (earlier_savepoints, earlier_callback, *_), (savepoints, callback, *_) = connection.run_on_commit[-2:]
+        earlier = getattr(earlier_callback, "__self__", None)
+        if callback == member.after_commit and isinstance(earlier, _Member) and earlier.key is key:
+            earlier.savepoints, member.savepoints = set(earlier_savepoints), set(savepoints)
+            earlier.next = member  # This also unlinks the members that have been rolled back.
+
+
+class _Member(Generic[T]):
+    """One item in a chain of adjacent callbacks.
+
+    Attributes:
+        savepoints: The savepoints whose rollback discards it. None stands for a block that has no savepoint.
+    """
+
+    def __init__(self, item: T, handle: Callable[[list[T]], None], key: object) -> None:
+        self.key = key
+        self.savepoints: set[str | None] = set()
+        self.next: _Member[T] | None = None
+        self._item = item
+        self._handle = handle
+        self._is_done = False
+
+    def after_commit(self) -> None:
+        """Handle this item and the following ones that were certainly committed, unless that has been done."""
+        if self._is_done:
+            return
+        members = [member for member in self._certainly_committed() if not member._is_done]
+        self._handle([member._item for member in members])
+        for member in members:
+            member._is_done = True
+
+    def _certainly_committed(self) -> list[_Member[T]]:
+        """Return the beginning of the chain. Django calls the remaining members itself if they were committed."""
+        chain = [self]
+        while following := chain[-1].next:
+            chain.append(following)
+        # The whole chain was in Django's list when its last member was added, so only the savepoints that were open
+        # then can have discarded a part of it. Those around this member have not, because Django has called it.
+        maybe_rolled_back = chain[-1].savepoints - self.savepoints - {None}
+        return [member for member in chain if member.savepoints.isdisjoint(maybe_rolled_back)]

@@ -1,0 +1,147 @@
+"""Write enqueued jobs outside the caller's transaction, and name those that may be lost.
+
+The caller has usually committed its rows by now, so a job is lost if the process ends first. Many jobs therefore go in
+batches. The jobs of a batch share one time, and their names keep them in order: see `_model.generated_names`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from leaselib._operations.outages import RESTART_MS
+from leaselib._operations.storage import Storage
+from leaselib._operations.stored_jobs.editing import Put, StoredJobs
+from leaselib._util import clock
+from leaselib._util.logs import get_logger
+from leaselib.errors import StoreError
+
+BATCH_SIZE = 100
+MAX_UNBATCHED_JOBS = 10
+"""So few jobs are written one by one, so that a failure leaves only one of them in doubt."""
+_RETRY_INTERVAL_MS = 100
+
+_log = get_logger("leaselib.scheduler")
+
+
+class CommittedJob(NamedTuple):
+    """A job whose transaction has committed, and the function that makes this process's instance look for it."""
+
+    put: Put
+    wake_instance: Callable[[], None]
+
+
+@dataclass(repr=False)
+class _Progress:
+    """How many of a commit's adjacent jobs the store has confirmed."""
+
+    jobs: Sequence[CommittedJob]
+    stored: int = 0
+
+    def next_batch(self) -> Sequence[CommittedJob]:
+        # If the store has stalled before the commit, only the first job is then in doubt.
+        goes_alone = self.stored == 0 or len(self.jobs) <= MAX_UNBATCHED_JOBS
+        return self.jobs[self.stored : self.stored + (1 if goes_alone else BATCH_SIZE)]
+
+    def describe_rest(self) -> str:
+        """Name every job that may have been sent, and say what to do. The text is empty if all are stored."""
+        stored = self.stored  # The writing thread may go on meanwhile.
+        named = [job.put for job in self.jobs[stored : stored + BATCH_SIZE]]
+        if not named:
+            return ""
+        sentences = [_describe_doubt(named[0])]
+        if len(named) > 1:
+            sentences.append(f"Do the same for the next jobs: {', '.join(repr(put.name) for put in named[1:])}.")
+        unnamed = len(self.jobs) - stored - len(named)
+        count = f" (at least {unnamed:,})" if unnamed else ""
+        sentences.append(
+            "The transaction has committed, and its earlier jobs are stored. Django skips its later on_commit "
+            f"callbacks, so repeat its later calls of enqueue() whose jobs are not named here{count}."
+        )
+        return " ".join(sentences)
+
+
+_in_progress: dict[threading.Thread, _Progress] = {}
+
+
+def write_now(store: Storage, put: Put, timeout: float) -> None:
+    """Store a job that follows no transaction."""
+    try:
+        _write_with_retries(store, [put], timeout)
+    except StoreError as error:
+        raise _with_advice(error, put, _describe_doubt(put)) from error
+
+
+def write_after_commit(store: Storage, jobs: Sequence[CommittedJob], timeout: float) -> None:
+    """Store the jobs of a committed transaction, in order."""
+    thread = threading.current_thread()
+    progress = _in_progress[thread] = _Progress(jobs)
+    try:
+        while batch := progress.next_batch():
+            _write_with_retries(store, [job.put for job in batch], timeout)
+            progress.stored += len(batch)
+            batch[0].wake_instance()  # Only for the oldest, because the instance loads that job ahead of the others.
+    except StoreError as error:
+        raise _with_advice(error, jobs[progress.stored].put, progress.describe_rest()) from error
+    except BaseException as error:  # For example, gunicorn's timeout raises SystemExit.
+        if rest := progress.describe_rest():
+            _log.error("%s interrupted enqueue() after a commit. %s", type(error).__name__, rest)
+        raise
+    finally:
+        _in_progress.pop(thread, None)
+
+
+def report_cut_off(threads: Iterable[threading.Thread]) -> None:
+    """Name the jobs that these threads have yet to store. The process is about to end without an exception in them."""
+    for thread in threads:
+        progress = _in_progress.get(thread)
+        if progress is not None and (rest := progress.describe_rest()):
+            _log.error(
+                "A handler is still storing the jobs of a commit, and loses the rest if the process exits. It may "
+                "store some more until then, so check with find_jobs() before you follow this advice. %s",
+                rest,
+            )
+
+
+def _write_with_retries(store: Storage, puts: Sequence[Put], timeout: float) -> None:
+    """Store jobs despite a lost connection or a restart. Only this call can repeat the write under the same names."""
+    timeout_ms = timeout * 1000
+    may_expire = any(put.retention_ms < 2 * timeout_ms for put in puts)  # It could run, expire and be stored again.
+    give_up_ms = clock.SYSTEM.boot_ms() + timeout_ms / 2  # A timeout is not waited for twice.
+    for retries in itertools.count():
+        try:
+            StoredJobs(store, connection=None, timeout=timeout).put(*puts)
+        except StoreError as error:
+            now_ms = clock.SYSTEM.boot_ms()
+            if not error.transient or may_expire or now_ms >= give_up_ms:
+                raise
+            if retries == 0:
+                continue  # One lost connection is no outage.
+            may_be_restarting = store._outage.note_failure(now_ms)
+            has_slept_enough = retries * _RETRY_INTERVAL_MS > RESTART_MS  # A test may have frozen the clock.
+            if not may_be_restarting or has_slept_enough:
+                raise
+            clock.sleep(_RETRY_INTERVAL_MS / 1000)
+        else:
+            return
+
+
+def _describe_doubt(put: Put) -> str:
+    """Advise a put under the job's own name. Asking `view` first is not safe, as it could overtake a delayed write."""
+    return (
+        f"The job {put.name!r} of handler {put.handler!r} may not be stored. To store it without running it twice, "
+        "pass that name to put_job() with replace=False."
+    )
+
+
+def _with_advice(error: StoreError, put: Put, advice: str) -> StoreError:
+    return StoreError(
+        f"{advice} {error}",
+        transient=error.transient,
+        job=put.name,
+        unreplicated=error.unreplicated,
+        locked=error.locked,
+    )

@@ -1,0 +1,178 @@
+"""The jobs of one commit, with a separate store. `test_django_enqueue.py` runs this in its own process."""
+
+import itertools
+import os
+import random
+import threading
+import uuid
+from functools import partial
+from unittest import mock
+
+import django
+import pytest
+from django.conf import settings
+from django.db import transaction
+from django.test import testcases
+
+from leaselib import At, Scheduler, StoreError
+from leaselib._model.requests import UpdateJobMetadata
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
+django.setup()
+
+
+@pytest.fixture
+def scheduler():
+    scheduler = Scheduler(f"{os.environ['SHOP_STORE']}?namespace={uuid.uuid4().hex}")
+    with scheduler.store:
+        yield scheduler
+
+
+def enqueue_rows(scheduler, rows):
+    return [scheduler.enqueue("mail", kwargs={"row": row}) for row in rows]
+
+
+def stored_rows(scheduler):
+    """Return the rows in the order in which instances find their jobs."""
+    jobs = sorted(scheduler.find_jobs(handler="mail"), key=lambda job: (job.schedule.when, job.name))
+    return [job.kwargs["row"] for job in jobs]
+
+
+def after_writes(scheduler, count, action):
+    """Call a function when this many batches of jobs have been written, before the reply to the last one arrives."""
+    send, writes = scheduler.store.send_batch, itertools.count(1)
+
+    def send_and_act(batch, timeout):
+        responses = send(batch, timeout)
+        is_write = batch and isinstance(batch[0], UpdateJobMetadata) and batch[0].job.startswith("mail:")
+        if is_write and next(writes) == count:
+            action()
+        return responses
+
+    return mock.patch.object(scheduler.store, "send_batch", send_and_act)
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SHOP_SEEDS", "15"))))
+def test_random_transaction_stores_what_plain_callbacks_would(scheduler, seed):
+    def play(enqueue, read):
+        """Return the jobs that each of the site's own callbacks finds, and those that exist in the end."""
+        chance, rows, found = random.Random(seed), itertools.count(), []
+
+        def fill(depth):
+            steps = {"job": 8, "jobs": 1, "callback": 1, "raising": 0.1, "release": 4, "rollback": 3, "no savepoint": 1}
+            for step in chance.choices(list(steps), list(steps.values()), k=chance.randint(1, 6)):
+                if step == "callback":
+                    transaction.on_commit(lambda: found.append(read()))
+                elif step == "raising":
+                    transaction.on_commit(lambda: 1 / 0, robust=chance.random() < 0.5)
+                elif step == "jobs":
+                    for _ in range(chance.choice([12, 12, 110])):
+                        enqueue(next(rows))
+                elif step == "job" or depth == 3:
+                    enqueue(next(rows))
+                else:
+                    with transaction.atomic(savepoint=step != "no savepoint"):
+                        fill(depth + 1)
+                        transaction.set_rollback(step == "rollback")
+
+        for _ in range(2):
+            try:
+                with transaction.atomic():
+                    fill(0)
+                    transaction.set_rollback(chance.random() < 0.1)
+            except ZeroDivisionError:
+                found.append("raised")
+        return [*found, read()]
+
+    plain = []
+    expected = play(lambda row: transaction.on_commit(partial(plain.append, row)), plain.copy)
+    assert play(lambda row: enqueue_rows(scheduler, [row]), partial(stored_rows, scheduler)) == expected
+
+
+@pytest.mark.parametrize("savepoint", [False, True])
+def test_import_takes_few_round_trips(scheduler, savepoint):
+    counting = mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch)
+    with counting as send, transaction.atomic():
+        for row in range(500):
+            with transaction.atomic(savepoint=savepoint):
+                enqueue_rows(scheduler, [row])
+    assert send.call_count < 30
+    assert stored_rows(scheduler) == list(range(500))
+
+
+def test_jobs_start_in_the_order_of_the_calls(scheduler):
+    started, all_started = [], threading.Event()
+
+    @scheduler.handler(max_workers=1, jitter=0)
+    def mail(row):
+        started.append(row)
+        if len(started) == 320:
+            all_started.set()
+
+    with scheduler:
+        for rows in (range(5), range(5, 300), range(300, 320)):
+            with transaction.atomic():
+                enqueue_rows(scheduler, rows)
+        assert all_started.wait(60)
+    # Each node of a cluster has a queue of its own.
+    assert (sorted(started) if scheduler.store.sharded else started) == list(range(320))
+
+
+def test_adjacent_jobs_go_to_their_own_stores(scheduler):
+    other = Scheduler("memory://")
+    with transaction.atomic():
+        enqueue_rows(scheduler, [0, 1])
+        enqueue_rows(other, [2])
+        enqueue_rows(scheduler, [3])
+    assert (stored_rows(scheduler), stored_rows(other)) == ([0, 1, 3], [2])
+
+
+def test_captured_callbacks_store_only_their_own_jobs(scheduler):
+    with transaction.atomic():
+        enqueue_rows(scheduler, [0])
+        with testcases.TestCase.captureOnCommitCallbacks(execute=True) as callbacks:
+            enqueue_rows(scheduler, [1, 2])
+        assert (len(callbacks), stored_rows(scheduler)) == (2, [1, 2])
+    assert sorted(stored_rows(scheduler)) == [0, 1, 2]
+
+
+def test_lost_reply_to_a_batch_stores_each_job_once(scheduler):
+    hang_up = mock.Mock(side_effect=StoreError("It hung up.", transient=True))
+    with after_writes(scheduler, 2, hang_up), transaction.atomic():
+        enqueue_rows(scheduler, range(250))
+    assert hang_up.called
+    assert stored_rows(scheduler) == list(range(250))
+
+
+@pytest.mark.parametrize("error", [StoreError("It is full."), SystemExit(1), KeyboardInterrupt()], ids=repr)
+@pytest.mark.parametrize(("count", "writes"), [(3, 1), (3, 3), (250, 1), (250, 3)])
+def test_advice_after_a_failure_stores_each_job_once(scheduler, caplog, error, count, writes):
+    failing = after_writes(scheduler, writes, mock.Mock(side_effect=error))
+    with failing, pytest.raises(type(error)) as raised, transaction.atomic():
+        names = enqueue_rows(scheduler, range(count))
+    message = str(raised.value) if isinstance(error, StoreError) else caplog.text
+    named = [row for row, name in enumerate(names) if name in message]
+    for row in named:
+        scheduler.put_job(names[row], "mail", At(scheduler.store.now()), kwargs={"row": row}, replace=False)
+    later = enqueue_rows(scheduler, range(named[-1] + 1, count))
+    assert (f"at least {len(later)}" in message) is bool(later)
+    assert sorted(stored_rows(scheduler)) == list(range(count))
+
+
+def test_stop_names_the_jobs_of_a_handler_that_it_cuts_off(scheduler, caplog):
+    names, meeting = [], threading.Barrier(2, timeout=60)
+
+    @scheduler.handler(jitter=0)
+    def newsletter():
+        with transaction.atomic():
+            names.extend(enqueue_rows(scheduler, range(30)))
+        meeting.wait()
+
+    with after_writes(scheduler, 2, lambda: (meeting.wait(), meeting.wait())), scheduler:
+        scheduler.enqueue(newsletter)
+        meeting.wait()  # The batch has no reply yet.
+        scheduler.stop(0)
+        meeting.wait()
+        meeting.wait()  # The handler has ended.
+    assert [name for name in names if name in caplog.text] == names[1:]
+    assert stored_rows(scheduler) == list(range(30))
