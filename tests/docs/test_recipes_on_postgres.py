@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
-from sqlalchemy import create_engine, event, text
+from sqlalchemy import create_engine, event, make_url, text
 
 from leaselib import Scheduler
 from tests.docs import pages
@@ -109,3 +109,37 @@ def test_long_job_continues_after_a_restart_of_its_database(server, shop, start,
     assert ended_run(scheduler, "archive_orders") == ("success", 1)
     assert batches == [0, 1, 2, 2, 3, 4]
     assert server.sql("SELECT id FROM archive ORDER BY id") == [(1,), (2,), (3,), (4,)]
+
+
+CHECK_OUT_WITHOUT_PERMISSION = """
+from types import SimpleNamespace
+import django
+django.setup()
+from django.db import connection
+from shop.checkout import check_out, scheduler
+
+def order(number):
+    return SimpleNamespace(id=number, save=lambda: connection.cursor().execute(f"INSERT INTO sale VALUES ({number})"))
+
+check_out(order(1))
+assert len(list(scheduler.find_jobs())) == 1
+connection.cursor().execute("REVOKE ALL ON ALL TABLES IN SCHEMA leaselib FROM shop")
+check_out(order(2))
+"""
+
+
+@pytest.mark.release
+def test_django_saves_an_order_whose_job_cannot_be_stored(project):
+    with postgres_server() as server:
+        url = make_url(server.url())
+        server.sql(f"CREATE ROLE shop LOGIN; GRANT CREATE ON DATABASE {url.database} TO shop")
+        server.sql("CREATE TABLE sale (id int); GRANT ALL ON sale TO shop")
+        address = {"NAME": url.database, "USER": "shop", "HOST": url.host, "PORT": url.port}
+        database = {"ENGINE": "django.db.backends.postgresql", **address}
+        project.write("settings.py", f"DATABASES = {{'default': {database}}}\nLEASELIB = {{'DATABASE': 'default'}}\n")
+        project.append("settings.py", "INSTALLED_APPS = ['leaselib.integrations.django']")
+        project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+        project.write("shop/checkout.py", pages.example("django.md", "def check_out"))
+        project.write("checks.py", CHECK_OUT_WITHOUT_PERMISSION)
+        assert "Order 2 gets no receipt" in project.run("checks.py")
+        assert server.sql("SELECT id FROM sale ORDER BY id") == [(1,), (2,)]

@@ -32,7 +32,7 @@ def nightly_report(ctx: RunContext) -> None:
     mail(f"Report for {day}", f"Reminders sent: {count}")
 
 
-@scheduler.handler(max_runtime="2min")
+@scheduler.handler(max_runtime="2min", max_workers=4)  # A stuck mail server must not occupy every thread.
 def remind(ctx: RunContext, reminder_id: str) -> None:
     """Send a reminder. If that fails, try again after 1, 2, 4 and 8 minutes."""
     waiting = Reminder.objects.filter(id=reminder_id, sent_on=None)
