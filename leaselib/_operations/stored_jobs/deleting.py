@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from leaselib._model import run_requests
+from leaselib._model.generated_names import was_enqueued
 from leaselib._model.missing import failed_runs, reviewing, texts
 from leaselib._model.records import JobState
 from leaselib._model.rules.jobs import with_changes
@@ -33,6 +35,29 @@ class Deletion:
             settled = self._settler.before_pause(Change({}, {}), state, now_ms).change
             self._missing_work[state.job] = self._describe_listed_slots(with_changes(state, settled.changes), now_ms)
         return change
+
+    def is_finished(self, state: JobState, now_ms: int) -> bool:
+        """Return whether an enqueued job had succeeded by this time, and has no work left or missing.
+
+        A job that the user has named never counts, because its record keeps a repeated `put_job` from running it again.
+        """
+        facts, run = state.facts, state.newest
+        has_succeeded = run is not None and run.status == "success" and (run.ended_ms or 0) <= now_ms
+        has_work_left = facts.due_ms is not None or state.unfinished or run_requests.pending(state, now_ms)
+        is_paused = facts.pause is not None and facts.pause.is_active(now_ms)
+        if not has_succeeded or has_work_left or is_paused or not was_enqueued(state):
+            return False
+        return not self._describe_listed_slots(state, now_ms)
+
+    def plan_finished(self, state: JobState, now_ms: int) -> Change | None:
+        """Return the change that deletes a job for which `is_finished` holds, unless it gets new work meanwhile."""
+        change = self.plan(state, now_ms)
+        if change is None:
+            return None
+        # "keep" would hold the runs for a long `catch_up`. As at the end of a retention, late claims need no such
+        # guard: they carry the version that is deleted here.
+        unchanged = state.facts.expected("due", "paused", "schedule")
+        return Change(change.changes | {"keep": 0}, change.expected | unchanged)
 
     def write(self, plans: dict[str, Plan]) -> dict[str, Result]:
         """Apply plans that call `plan`, and log a warning for each deleted job that had missing work."""

@@ -2,8 +2,13 @@
 
 No new run starts, and the job's history is deleted later. An active run continues; stop it with `leaselib cancel`.
 
-With --handler or --prefix, the command says how many stored jobs it covers and asks first, unless you pass --yes. It
-keeps the jobs that are created or rescheduled after it began, and those defined in code.
+With --handler, --prefix or --finished, the command says how many stored jobs it covers and how many of them have not
+run yet. It then asks, unless you pass --yes. It keeps the jobs that are created or rescheduled after it began, and
+those defined in code.
+
+Use --finished to free space. It covers only the jobs from `enqueue` that have succeeded and have no work left. It keeps
+the jobs that you have named, because their records prevent a repeated `put_job` from running them again. Running
+instances free the space within a few minutes.
 
 Exit codes: 0 on success; 1 if the store is unavailable or read-only, the job is unknown or not a stored job, or you
 declined.
@@ -15,6 +20,7 @@ import argparse
 from dataclasses import replace
 
 from leaselib._monitoring.display import pluralize
+from leaselib._operations.bulk import DeletionPreview
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms
 from leaselib._util.suggestions import suggest_command
@@ -30,7 +36,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     _arguments.add_store(parser)
     parser.add_argument("job", metavar="JOB", nargs="?", help="The job name.")
     _arguments.add_selectors(parser)
-    parser.add_argument("--dry-run", action="store_true", help="With --handler or --prefix, only count the jobs.")
+    parser.add_argument("--finished", action="store_true", help="Select only the enqueued jobs that have succeeded.")
+    parser.add_argument("--dry-run", action="store_true", help="Only count the selected jobs.")
     _arguments.add_yes(parser)
     _arguments.add_audit_fields(parser)
     _arguments.add_json(parser)
@@ -38,38 +45,56 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> ExitCode:
     selection = read_selectors(args)
-    if selection is not None:
-        return _delete_many(args, selection)
+    if args.finished and args.job is not None:
+        raise ConfigurationError("Give either JOB or --finished, not both. To select a handler's jobs, use --handler.")
+    if selection is not None or args.finished:
+        return _delete_many(args, selection or Selection())
     if args.job is None:
-        raise ConfigurationError("Give JOB, or select jobs with --handler or --prefix.")
+        raise ConfigurationError("Give JOB, or select jobs with --handler, --prefix or --finished.")
     if args.dry_run:
-        raise ConfigurationError("--dry-run requires --handler or --prefix.")
+        raise ConfigurationError("--dry-run requires --handler, --prefix or --finished.")
     return _delete_one(args)
 
 
 def _delete_many(args: argparse.Namespace, selection: Selection) -> ExitCode:
     with open_existing_store(args) as store:
         began_ms = to_ms(store.now(timeout=args.timeout))
-        selection = replace(selection, where=lambda state: (state.facts.since_ms or 0) <= began_ms)
         with bulk_actions(store, args) as bulk:
-            count = bulk.count_deletable(selection)
-        covered = f"{pluralize(count, 'stored job')} ({selection.describe()})"
-        if args.dry_run or not count:
-            if args.json:
-                print_json({"matched": count, "deleted": 0})
+            if args.finished:
+                selection = bulk.only_finished(selection, began_ms)
             else:
-                print_text(f"Would delete {covered}." if count else describe_no_match(selection, "stored jobs"))
+                selection = replace(selection, where=lambda state: (state.facts.since_ms or 0) <= began_ms)
+            preview = bulk.preview_deletion(selection)
+        covered = f"{pluralize(preview.matched, 'stored job')} ({selection.describe()}){_describe_waiting(preview)}"
+        if args.dry_run or not preview.matched:
+            if args.json:
+                print_json({**preview._asdict(), "deleted": 0})
+            elif preview.matched:
+                print_text(f"Would delete {covered}.")
+            else:
+                print_text(describe_no_match(selection, "stored jobs"))
+                if args.finished:
+                    print_text("--finished keeps the jobs from put_job. Each stays until its retention ends.")
             return ExitCode.SUCCESS
         if not args.yes and not confirm(f"Delete {covered}?"):
             print_error("Nothing was deleted. Pass --yes to delete without being asked.")
             return ExitCode.FAILURE
         with bulk_actions(store, args) as bulk:
-            result = bulk.delete(selection)
+            result = bulk.delete(selection, are_finished=args.finished)
     if args.json:
-        print_json({"matched": count, "deleted": result.changed})
+        print_json({**preview._asdict(), "deleted": result.changed})
     else:
         print_text(f"Deleted {pluralize(result.changed, 'stored job')}.")
+        if result.changed:
+            delay = "within a few minutes" if args.finished else "later, usually within minutes"
+            print_text(f"Running instances free the space {delay}.")
     return report_errors(result.errors)
+
+
+def _describe_waiting(preview: DeletionPreview) -> str:
+    if not preview.waiting:
+        return ""
+    return f", including {pluralize(preview.waiting, 'waiting job')} whose work has not run yet"
 
 
 def _delete_one(args: argparse.Namespace) -> ExitCode:

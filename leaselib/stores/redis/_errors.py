@@ -107,10 +107,6 @@ _TRANSIENT_ADVICE = {
         "If the server requires a client certificate, add ?ssl_certfile=FILE&ssl_keyfile=FILE."
     ),
     "^TryAgainError": "A hash slot is migrating. If that does not end, run redis-cli --cluster fix.",
-    _FULL_SERVER: (
-        "The server is full. Increase maxmemory or the size of your plan, delete jobs, or shorten retention and "
-        "history_size."
-    ),
 }
 _MAX_DETAIL_LENGTH = 300
 
@@ -129,8 +125,19 @@ def to_store_error(error: Exception, masked_url: str) -> StoreError:
             remedy = advice.format(single=scheme_of(tls=tls, sharded=False), cluster=scheme_of(tls=tls, sharded=True))
             return StoreError(f"{masked_url} {remedy} ({detail})")
     message = f"{masked_url} is unavailable ({detail})"
+    if _FULL_SERVER in detail:
+        return StoreError(f"{message}. The server is full. {how_to_free_memory()}", transient=True)
     hints = [advice for pattern, advice in _TRANSIENT_ADVICE.items() if re.search(pattern, detail)]
     return StoreError(". ".join([message, *hints[:1]]), transient=True)
+
+
+def how_to_free_memory() -> str:
+    """Return the remedies for a server that is full or nearly so. None of them loses a waiting job."""
+    return (
+        "Increase maxmemory or the size of your plan, or delete the enqueued jobs that have succeeded with "
+        f"{suggest_command('delete --finished')}. To store less from now on, shorten retention or history_size, as in "
+        "@scheduler.handler(retention='1d')."
+    )
 
 
 def scheme_of(*, tls: bool, sharded: bool) -> str:

@@ -246,7 +246,8 @@ def test_deletion_covers_only_selected_stored_jobs(store):
     add_failed(store, "remind:failed")
     store.put_job("report", "report", FUTURE)
     selection = Selection(prefix="remind:")
-    assert bulk(store).count_deletable(selection) == bulk(store).delete(selection).changed == 2 * JOBS_PER_QUERY + 2
+    matched = bulk(store).preview_deletion(selection).matched
+    assert matched == bulk(store).delete(selection).changed == 2 * JOBS_PER_QUERY + 2
     assert bulk(store).delete(selection).changed == 0
     assert store.jobs() == ["remind:code", "report"]
     assert [entry.action for entry in store.audit_log()] == ["delete"]

@@ -55,7 +55,7 @@ def test_bulk_pause_reports_an_unreadable_job_that_it_leaves_as_it_is(store, obs
 
 def test_unreadable_job_is_neither_deletable_nor_hidden(scripted, store):
     scripted.update("bad", expires=scripted.wall_ms())
-    assert bulk(store).count_deletable(Selection()) == 1
+    assert bulk(store).preview_deletion(Selection()).matched == 1
     assert list(hidden_jobs(store, 10)) == []
 
 
