@@ -5,5 +5,6 @@
 | `overdue` | Finds overdue and blocked jobs, records what it has reported, and then calls `tidying` |
 | `tidying` | Hides the jobs that a deploy has dropped, and deletes old requests and entries |
 | `expiry` | Deletes the jobs whose retention has ended |
+| `capacity` | Warns before the store is full |
 | `scan` | Bounds the reads and writes of a scan, and saves its progress for the next |
 """

@@ -1,16 +1,19 @@
-"""The thread that scans for overdue and blocked jobs. `_housekeeping.overdue` has the rules."""
+"""The thread that scans for overdue and blocked jobs, and for a nearly full store. `_housekeeping` has the rules."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
+from leaselib._housekeeping.capacity import CapacityCheck
 from leaselib._housekeeping.overdue import MAX_SCAN_MS, find_blocked, find_overdue
+from leaselib._notifications.event_delivery import EventDelivery
 from leaselib._runtime.thread_group import ThreadGroup
 from leaselib._util import clock
 from leaselib._util.logs import get_logger
 from leaselib._util.patience import Patience
 from leaselib.errors import StoreError
-from leaselib.stores import Store
+from leaselib.stores import Finding, Store
 
 _log = get_logger("leaselib.engine")
 
@@ -22,17 +25,22 @@ class OverdueScans:
         self,
         store: Store,
         group: ThreadGroup,
+        events: EventDelivery,
         *,
+        runner: str,
         emit: Callable[..., None],
         is_stopping: Callable[[], bool],
         has_outage: Callable[[], bool],
     ) -> None:
         self._store = store
         self._group = group
+        self._events = events
+        self._runner = runner
         self._emit = emit
         self._is_stopping = is_stopping
         self._has_outage = has_outage
         self._has_warned = False
+        self._has_emitted = False
 
     def start(self) -> None:
         """Scan once, in a new thread. Raise RuntimeError if the thread cannot be started."""
@@ -44,6 +52,7 @@ class OverdueScans:
         def should_continue() -> bool:
             return not self._is_stopping() and clock.SYSTEM.boot_ms() < deadline_ms
 
+        capacity = CapacityCheck(self._store, sends_alerts=self._events.sends_alerts)
         try:
             # Reconnecting between the two could exceed a connection limit.
             with self._store.temporary_connections(), Patience():
@@ -51,12 +60,32 @@ class OverdueScans:
                     for job, slot_ms, explanation, handler in find(self._store, should_continue):
                         with self._group.lock:
                             self._emit(event, job=job, slot_ms=slot_ms, error=explanation, handler=handler)
+                        self._has_emitted = True
+                is_capacity_check_due = not self._is_stopping() and capacity.take_turn()
             self._has_warned = False
+            if is_capacity_check_due:
+                self._check_capacity(capacity)
         except StoreError as error:
             self._report_failure(error)
         except Exception:  # noqa: BLE001
             with self._group.lock:
                 self._group.report_internal_error()
+        if self._has_emitted:  # Until then, the instance may need no thread for events.
+            self._events.end_scan()
+
+    def _check_capacity(self, check: CapacityCheck) -> None:
+        try:
+            with Patience():
+                check.run(self._report_nearly_full)
+        except StoreError as error:  # The instance's own requests report an outage.
+            _log.info("Could not finish checking how full the store is: %s", error)
+
+    def _report_nearly_full(self, finding: Finding) -> None:
+        if self._events.sends_alerts:
+            self._events.alerts.put_nearly_full(finding, self._runner)
+        self._events.call_soon(
+            partial(_log.warning, "The job store is nearly full. %s. %s", finding.found, finding.advice)
+        )
 
     def _report_failure(self, error: StoreError) -> None:
         """Warn once until a scan succeeds, unless the cause is brief or is reported as an outage."""

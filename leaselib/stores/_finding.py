@@ -1,10 +1,10 @@
-"""The results of `Store.diagnose`."""
+"""The results of `Store.diagnose`, and of the checks that a running instance makes."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 Level = Literal["trouble", "note", "fine"]
 
@@ -30,6 +30,13 @@ class Finding:
     what: str
     found: str
     advice: str = ""
+
+
+class Usage(NamedTuple):
+    """The share of a store's capacity that is in use, and a warning if the store is nearly full."""
+
+    ratio: float
+    warning: Finding | None = None
 
 
 ok = partial(Finding, OK)

@@ -11,14 +11,14 @@ from dataclasses import dataclass, replace
 import redis
 
 from leaselib.stores._connection import Deadline
-from leaselib.stores._finding import OK, Finding, error, evaluate_network, ok, warning
+from leaselib.stores._finding import OK, Finding, Usage, error, evaluate_network, ok, warning
 from leaselib.stores._urls import is_this_machine
 from leaselib.stores.redis._config import Mode, RedisConfig
-from leaselib.stores.redis._errors import DRIVER_ERRORS, is_unsupported, to_store_error
+from leaselib.stores.redis._errors import DRIVER_ERRORS, how_to_free_memory, is_unsupported, to_store_error
 from leaselib.stores.redis._keys import EPOCH, Keyspace
 from leaselib.stores.redis._permissions import check_commands, check_permissions
 from leaselib.stores.redis._transport.node import NodeConnection
-from leaselib.stores.redis._transport.topology import HASH_SLOTS, Topology
+from leaselib.stores.redis._transport.topology import HASH_SLOTS, Node, Topology
 
 NEARLY_FULL_RATIO = 0.9
 MAX_REPLICA_LAG_S = 5  # Healthy replicas report to their primary every second.
@@ -243,8 +243,23 @@ def _check_memory(info: ServerInfo) -> Finding:
     if not nearly_full or _can_evict_jobs(info):
         return ok("memory", found)
     report = error if info.text("maxmemory_policy") == "noeviction" else warning
-    advice = "A full server rejects writes, so no job can start. Increase maxmemory or the size of your plan."
+    advice = f"A full server rejects writes, so no job can start. {how_to_free_memory()}"
     return report("memory", found, advice)
+
+
+def memory_usage(info: ServerInfo, node: Node) -> Usage | None:
+    """Return how full a server is, or None if it has no known limit or can evict keys. A cache is normally full."""
+    policy, limit = info.text("maxmemory_policy"), info.number("maxmemory")
+    keys_with_ttl = re.findall(r"\bexpires=([0-9]+)", " ".join(info.fields.values()))  # One count per database.
+    cannot_evict = policy == "noeviction" or (policy.startswith("volatile-") and set(keys_with_ttl) == {"0"})
+    if not limit or not cannot_evict:
+        return None
+    ratio = (info.number("used_memory") - info.number("mem_not_counted_for_evict")) / limit
+    if ratio <= NEARLY_FULL_RATIO:
+        return Usage(ratio)
+    server = "Redis" if node is None else f"The Redis node {node}"
+    found = f"{server} uses {ratio:.0%} of its {limit / _MIB:,.0f} MiB"
+    return Usage(ratio, warning("memory", found, f"Once it is full, no job can start. {how_to_free_memory()}"))
 
 
 def _check_persistence(info: ServerInfo) -> Finding:
