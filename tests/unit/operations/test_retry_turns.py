@@ -1,0 +1,64 @@
+"""Threads that change the same job."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from leaselib import MemoryStore
+from leaselib._operations import retry_turns, updates
+from leaselib._operations.retry_turns import turn_to_retry
+
+FOREVER_MS = float("inf")
+
+
+def take_turn(store, job, max_wait_ms=FOREVER_MS):
+    with turn_to_retry(store, job, max_wait_ms):
+        return True
+
+
+def test_threads_that_read_together_need_at_most_three_tries_each(store):
+    count = 8
+    rounds = [threading.Barrier(count), threading.Barrier(count - 1)]  # One thread wins the first round.
+
+    def write(version):
+        tries = []
+
+        def plan(state, _now_ms):
+            if len(tries) < len(rounds):
+                rounds[len(tries)].wait(30)
+            tries.append(state)
+            return updates.Change({"version": str(version)}, state.facts.expected("version"))
+
+        assert updates.update_job(store, "job", plan, timeout=30)
+        return len(tries)
+
+    with ThreadPoolExecutor(count) as threads:
+        assert sorted(threads.map(write, range(count))) == [1, 2, 3, 3, 3, 3, 3, 3]
+    assert not [key for key in retry_turns._locks if id(store) in key]
+
+
+def test_turn_holds_up_only_other_threads_with_the_same_job_and_only_for_their_timeout():
+    store = MemoryStore()
+    with ThreadPoolExecutor() as threads:
+        with turn_to_retry(store, "job", 0):
+            waiting = threads.submit(take_turn, store, "job")
+            assert take_turn(store, "job")  # As a signal handler would.
+            for arguments in [(store, "other"), (MemoryStore(), "job"), (store, "job", 10), (store, "job", -1)]:
+                assert threads.submit(take_turn, *arguments).result(30)
+            assert not waiting.done()
+        assert waiting.result(30)
+
+
+@pytest.mark.parametrize(("connection", "expected"), [(None, ["job"]), (object(), [])])
+def test_call_queues_once_and_never_in_a_transaction(monkeypatch, connection, expected):
+    outcomes, queued = iter([None, None, None, True]), []
+
+    def record_turn(store, job, max_wait_ms):
+        queued.append(job)
+        return turn_to_retry(store, job, max_wait_ms)
+
+    monkeypatch.setattr(updates, "turn_to_retry", record_turn)
+    monkeypatch.setattr(updates, "_try_once", lambda *_: {"job": next(outcomes)})
+    assert updates.update_job(MemoryStore(), "job", lambda *_: None, timeout=30, connection=connection)
+    assert queued == expected
