@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from importlib import import_module
 
+from leaselib._util.fork_lock import without_forks
+
 
 def lazy_exports(package: str, modules: Mapping[str, str]) -> Callable[[str], object]:
     """Return the `__getattr__` function for a package.
@@ -19,9 +21,11 @@ def lazy_exports(package: str, modules: Mapping[str, str]) -> Callable[[str], ob
 
     def get_attribute(name: str) -> object:
         if name in modules:
-            return getattr(import_module(modules[name]), name)
+            with without_forks():
+                return getattr(import_module(modules[name]), name)
         if f"{package}.{name}" in modules.values():
-            return import_module(f"{package}.{name}")
+            with without_forks():
+                return import_module(f"{package}.{name}")
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
 
     return get_attribute
