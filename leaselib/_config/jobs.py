@@ -64,4 +64,6 @@ class ValidatedJob(NamedTuple):
                 f"It has no args or kwargs, so the parameter {parameter!r} of {describe(self.job.func)} receives the "
                 "run context. If that is intended, name the parameter ctx. Otherwise pass its value with args=[...]."
             )
+        if warning := self.handler.annotation_warning():
+            messages.append(warning)
         return messages

@@ -2,11 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Mapping
+from typing import Any
 
+from leaselib._config.jobs import Job
+from leaselib._config.stored import find_handler
 from leaselib._runtime.interface import Application
 from leaselib._util.validation import suggest_name
 from leaselib.errors import UnknownJobError
+
+
+def names_of(selected: str | Callable[..., Any], jobs: Mapping[str, Job], application: Application) -> list[str]:
+    """Return the names that an argument of `Simulation` stands for. A function can have several jobs and handlers."""
+    if not callable(selected):
+        return [selected]
+    handlers = list(application.handlers.values())
+    names = [name for name, job in jobs.items() if job.func == selected]
+    names += [one.name for one in handlers if one.handler.func == selected]
+    return names or [find_handler(selected, handlers).name]
 
 
 class Selection:

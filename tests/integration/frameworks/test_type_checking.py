@@ -14,6 +14,7 @@ PROGRAM = """
 from leaselib import Event, Every, RunContext, Scheduler
 from leaselib.integrations.django import scheduler as django_scheduler
 from leaselib.integrations.flask import Jobs
+from leaselib.testing import Simulation
 
 scheduler = Scheduler("memory://")
 jobs = Jobs()
@@ -32,9 +33,9 @@ jobs.cron("0 6 * * *", tz="Europe/Paris", max_attempts=2)(sync)
 jobs.add(sync, Every(60), overlap="allow")
 
 @jobs.handler
-@jobs.handler(max_runtime=60)
+@jobs.handler(max_runtime=60, retention="1h")
 @django_scheduler.handler
-@scheduler.handler("export", max_workers=2)
+@scheduler.handler("export", max_workers=2, retention=3600)
 def export(user: int) -> str:
     return str(user)
 
@@ -43,6 +44,9 @@ if job := jobs.scheduler.view(name):
     print(job.state == "success", job.result, job.current_progress and job.current_progress.fraction)
     print(job.state == "done")  # mistake
     print(job.current_progress.fraction)  # mistake
+scheduler.view(None)
+scheduler.put_job("export:42", "export", Every(60), timeout=2)
+Simulation(scheduler, export, "sync")
 
 export("42")  # mistake
 jobs.handler(max_runtim=60)  # mistake

@@ -181,6 +181,11 @@ def test_job_in_code_waits_before_any_instance_has_started():
     assert scheduler.view("succeed").state == "waiting"
 
 
+@pytest.mark.parametrize("name", [None, ""])
+def test_empty_column_has_no_view(site, name):
+    assert site.scheduler.view(name) is None
+
+
 @pytest.mark.parametrize("after", [0, 2])
 def test_deleted_job_has_no_view(site, after):
     name = site.enqueue(succeed, delay=1)
