@@ -1,11 +1,14 @@
 """Sentry error reporting, with one scope per attempt. It needs sentry-sdk 2 or 3.
 
 Pass `around=scope` to the scheduler. The setting is called `LEASELIB_AROUND` in Flask and `AROUND` in Django.
+
+Importing this module also removes the local variables of leaselib's own frames from Sentry's events, because they can
+hold a job's arguments. The frames of your code keep theirs.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import sentry_sdk
 
@@ -58,5 +61,24 @@ def _drop_logged_copy(event: Event, hint: Hint) -> Event | None:
     return event
 
 
-with best_effort("sentry-sdk", "keep a failure from being reported twice"):
+def _drop_our_variables(event: Event, _hint: Hint) -> Event:
+    """Remove the variables that can hold a job's arguments. Sentry filters secrets only by a variable's name."""
+    for source in (*event.get("exception", {}).get("values", ()), *event.get("threads", {}).get("values", ())):
+        _drop_variables_of_stack((source.get("stacktrace") or {}).get("frames", []))
+    return event
+
+
+def _drop_variables_of_stack(frames: list[dict[str, Any]]) -> None:
+    is_in_store = False  # A driver that a store has called holds the encoded job.
+    for frame in frames:
+        module = frame.get("module") or ""
+        is_ours = module.startswith("leaselib.")
+        if is_ours:
+            is_in_store = module.startswith("leaselib.stores.")
+        if is_ours or is_in_store:
+            frame.pop("vars", None)
+
+
+with best_effort("sentry-sdk", "keep a failure from being reported twice, or with a job's arguments"):
+    sentry_sdk.scope.add_global_event_processor(_drop_our_variables)
     sentry_sdk.scope.add_global_event_processor(_drop_logged_copy)
