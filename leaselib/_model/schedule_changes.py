@@ -19,6 +19,8 @@ from leaselib.schedules import At, Schedule
 Unit = Literal["month", "week", "day"]
 _PAUSE_MARGIN_MS = 60_000
 """A slot exactly at the end of a pause runs, so the suggested pause ends a little later."""
+_NIGHT = timedelta(hours=8)
+"""A slot that moves across midnight by no more than this stays in the same night."""
 
 
 class _Period(NamedTuple):
@@ -104,6 +106,10 @@ def _shared_period(old: Schedule, old_ms: int, new: Schedule, new_ms: int) -> tu
     unit = _unit_of(old, old_ms, new, new_ms)
     period = _Period.around(old_ms, unit, old.tz)
     if period != _Period.around(new_ms, unit, new.tz):
+        return None
+    # 01:00 and 23:00 of one date belong to different nights, so neither slot stands for the other.
+    apart = timedelta(milliseconds=abs(old_ms - new_ms))
+    if apart >= period.following - period.first - _NIGHT:
         return None
     # 23:00 in London is 08:00 of the next day in Tokyo. Writing a time in another zone must not count as moving it.
     for zone in (old.tz, new.tz):

@@ -24,6 +24,7 @@ UNEVEN = {
     "working days": (Cron("0 14 * * 1-5"), Cron("0 10 * * 1-5"), NOON, "leaves the day 2030-03-13"),
     "interval to cron": (Every(days=1), AT_14, NOON, "gives the day 2030-03-13"),
     "both slots of a day": (Cron("0 14,16 * * *"), Cron("0 8,10 * * *"), NOON, "leaves the day 2030-03-13"),
+    "evening to morning": (Cron(hour=20), Cron(hour=6), NOON, "leaves the day 2030-03-13"),
     "earlier weekday": (Cron("0 9 * * fri"), Cron("0 9 * * mon"), NOON, "leaves the week of 2030-03-11"),
     "later weekday": (Cron("0 9 * * mon"), Cron("0 9 * * fri"), NOON, "gives the week of 2030-03-11"),
     "earlier date": (Cron("0 9 20 * *"), Cron("0 9 5 * *"), NOON, "leaves the month 2030-03"),
@@ -45,6 +46,12 @@ EVEN = {
     "weekly to daily": (Cron("0 9 * * mon"), AT_14, NOON),
     "repeated hour": (Cron("30 2 * * *", PARIS), Cron("15 2 * * *", PARIS), "2030-10-27T01:05Z"),
     "skipped hour": (Cron("30 2 * * *", PARIS), Cron("15 2 * * *", PARIS), "2030-03-31T00:59Z"),
+    "later in the night": (Cron(hour=23), Cron(hour=1), NOON),
+    "earlier in the night": (Cron(hour=1), Cron(hour=23), NOON),
+    "from dusk to dawn": (Cron(hour=21), Cron(hour=5), NOON),
+    "later in a short night": (Cron(hour=23, tz=PARIS), Cron(hour=1, tz=PARIS), "2030-03-31T10:00Z"),
+    "later in a weekly night": (Cron("0 23 * * sun"), Cron("0 1 * * mon"), NOON),
+    "earlier in a monthly night": (Cron("0 1 1 * *"), Cron("0 23 L * *"), NOON),
     "to a one-off": (AT_10, At("2030-03-13T14:00Z"), NOON),
 }
 
