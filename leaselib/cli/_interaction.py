@@ -44,6 +44,7 @@ class Progress:
         self._interval_ms = TERMINAL_INTERVAL_MS if self._in_place else LOG_INTERVAL_MS
         self._due_ms = clock.SYSTEM.boot_ms() + self._interval_ms
         self._must_clear = False
+        self._last_text: str | None = None
 
     def __enter__(self) -> Progress:
         return self
@@ -57,9 +58,12 @@ class Progress:
             print(_CLEAR_LINE, end="", file=sys.stderr, flush=True)
 
     def show(self, text: str) -> None:
-        """Show the text, unless the previous one is recent."""
+        """Show the text, unless the previous one is recent. A log gets no line twice in a row."""
+        if text == self._last_text and not self._in_place:
+            return
         now_ms = clock.SYSTEM.boot_ms()
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._interval_ms
             self._must_clear = self._in_place
+            self._last_text = text
             print(_CLEAR_LINE + text if self._in_place else f"{text}\n", end="", file=sys.stderr, flush=True)

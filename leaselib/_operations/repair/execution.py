@@ -15,7 +15,7 @@ from leaselib._model import run_requests
 from leaselib._model.fleet import Fleet
 from leaselib._model.missing import edits
 from leaselib._model.missing.work import MissingWork
-from leaselib._model.records import JobState
+from leaselib._model.records import JobState, RunRecord
 from leaselib._model.rules.jobs import with_changes
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.repair.job_plan import JobPlan, Wait, find_holds
@@ -53,6 +53,7 @@ class RepairResult:
         waiting: By job, what its queued reruns wait for.
         unqueued: The jobs that were left with more missing slots than their queues hold.
         overlapped: By job, the slots that were lost during the repair, as when a rerun was in their way.
+        failed_calls: By job and slot, the errors of the runs that have failed during the repair.
     """
 
     done: int = 0
@@ -67,6 +68,7 @@ class RepairResult:
     unqueued: list[str] = field(default_factory=list)
     overlapped: dict[str, set[int]] = field(default_factory=dict)
     errors: JobErrors = field(default_factory=JobErrors)
+    failed_calls: dict[tuple[str, int], str] = field(default_factory=dict)
 
     @property
     def tried(self) -> int:
@@ -193,9 +195,17 @@ class PlannedRepair(Action):
             review = read_review(self._store, state, self._timeout)
             job.holds = find_holds(job.plan, review, fleet)
             job.retry_closed_runs(review.failures)
+            self._note_errors(job, review.failures)
             work = review.work(now_ms)
             self._reviews[name] = state, work
         return work
+
+    def _note_errors(self, job: JobRepair, failures: list[RunRecord]) -> None:
+        if not job.awaited_slots:
+            return
+        for run in failures:
+            if run.ended_ms is not None and run.ended_ms > self._started_ms:
+                self.result.failed_calls[run.job, run.slot_ms] = run.error or ""
 
     def _leave(self, name: str) -> None:
         job = self._forget(name)
