@@ -18,6 +18,7 @@ class Status(IntEnum):
     UNREADABLE = auto()
     HUNG = auto()
     TIMED_OUT = auto()
+    BEHIND_HUNG_CALLS = auto()
     BLOCKED = auto()
     OVERDUE = auto()
     FAILED = auto()
@@ -60,10 +61,12 @@ def _problem_of(job: JobView, now: datetime) -> Status | None:
     """Return the most urgent state about which an operator has to do something, if there is one."""
     if job.error:
         return Status.UNREADABLE
-    if job.hung_calls_on or job.hung_on:
+    if has_hung_call(job):
         return Status.HUNG
     if any(describe_timeouts(job, run, now) for run in job.unfinished):
         return Status.TIMED_OUT
+    if job.hung_on:
+        return Status.BEHIND_HUNG_CALLS
     if job.blocked_since:
         return Status.BLOCKED
     if job.overdue_since:
@@ -110,6 +113,11 @@ def _status_of_idle_job(job: JobView) -> Status:
     if job.last is None:  # It has yet to run for the first time.
         return Status.WAITING
     return Status.OK
+
+
+def has_hung_call(job: JobView) -> bool:
+    """Return whether a job's own call is hung. For a stored job, `hung_on` can be due to its handler's other jobs."""
+    return bool(job.hung_calls_on or (job.hung_on and job.handler is None))
 
 
 def is_stored_one_off(job: JobView) -> bool:

@@ -25,6 +25,7 @@ from leaselib._monitoring.display import (
     last_progress,
     pluralize,
 )
+from leaselib._monitoring.status import has_hung_call
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
 
@@ -78,10 +79,12 @@ def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
         lines[Condition.OVERDUE_CAUSE] = job.overdue_cause
     if job.blocked_since:
         lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
-    if job.hung_on:
+    if job.hung_on and has_hung_call(job):
         lines[Condition.HUNG] = f"too many calls are hung on {abbreviate_names(job.hung_on)}"
     elif job.hung_calls_on:
         lines[Condition.HUNG] = f"a call is hung; to end it, restart {abbreviate_names(job.hung_calls_on)}"
+    elif job.hung_on:
+        lines[Condition.HUNG] = f"cannot start on {abbreviate_names(job.hung_on)}, where other jobs' calls are hung"
     if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):
         lines[Condition.UNRUNNABLE] = f"an instance cannot run it: {job.unrunnable}"
     return lines

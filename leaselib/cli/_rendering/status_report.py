@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
+from leaselib._model.fleet import Fleet
 from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
 from leaselib._monitoring.display import (
@@ -15,7 +16,8 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
-from leaselib._monitoring.listing import JobFilter
+from leaselib._monitoring.hangs import advise_restart, instances_to_restart, jobs_with_hung_calls
+from leaselib._monitoring.listing import JobCount, JobFilter
 from leaselib._monitoring.status import Status
 from leaselib._monitoring.summary import HandlerRow, JobGroup, SummaryRow, first_rows, summarize
 from leaselib._monitoring.timeouts import describe_timeouts
@@ -44,12 +46,12 @@ LABEL_WIDTH = 9
 MAX_NAMED_JOBS = 3
 GROUP_EXPLANATIONS = {
     Status.HUNG: Condition.HUNG,
+    Status.BEHIND_HUNG_CALLS: Condition.HUNG,
     Status.OVERDUE: Condition.OVERDUE_CAUSE,
     Status.NO_INSTANCE: Condition.NO_INSTANCE,
     Status.PAUSED: Condition.HANDLER_PAUSED,
 }
 """For a group of a handler's jobs in each of these states, the line of its first job that explains them all."""
-COUNTED_IF_PRESENT: tuple[JobFilter, ...] = ("blocked", "hung")
 ALWAYS_COUNTED: tuple[JobFilter, ...] = ("failed", "overdue", "running", "paused")
 
 
@@ -59,14 +61,16 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     created = "this namespace has not been used yet"
     if clock.epoch:
         created = format_time(from_ms(epoch_ms(clock.epoch)), clock.now)
-    running = [instance for instance in snapshot.instances if instance.alive]
+    fleet = Fleet(snapshot.instances)
     fields = {
         "store": f"{mask_url(url)}  namespace {namespace}",
         "clock": f"{clock.now:%Y-%m-%d %H:%M:%SZ}, {clock.describe_offset()}",
         "created": created,
-        "online": describe_workers(running, snapshot.threads),
-        "jobs": _format_job_counts(snapshot),
+        "online": describe_workers(fleet.running, snapshot.threads),
+        "jobs": _format_job_counts(snapshot, fleet),
     }
+    if instances := instances_to_restart(fleet):
+        fields["restart"] = f"needed to end the hung calls. {advise_restart(instances)}"
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
         advice = f"Fix the cause, then use {suggest_command('rerun --missing')}."
@@ -88,10 +92,17 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     return [*lines, ""]
 
 
-def _format_job_counts(snapshot: Snapshot) -> str:
+def _format_job_counts(snapshot: Snapshot, fleet: Fleet) -> str:
     counts = snapshot.counts
     parts = [f"{counts['all']} total", *(f"{counts[state]} {state}" for state in ALWAYS_COUNTED)]
-    parts += [f"{counts[state]} {state}" for state in COUNTED_IF_PRESENT if counts[state].value]
+    if counts["blocked"].value:
+        parts.append(f"{counts['blocked']} blocked")
+    hung = len(jobs_with_hung_calls(fleet))
+    if hung:
+        parts.append(f"{hung:,} hung")
+    behind = JobCount(counts["hung"].value - hung, counts["hung"].capped)  # The filter finds both kinds.
+    if behind.value > 0:
+        parts.append(f"{behind} {Status.BEHIND_HUNG_CALLS.label}")
     if counts["lost"].value:
         parts.append(f"{counts['lost']} with lost slots")
     if counts["code"] != counts["all"]:

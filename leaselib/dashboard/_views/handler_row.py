@@ -71,7 +71,7 @@ def _group(handler: str, group: JobGroup, forms: Forms, *, details: bool) -> Htm
 
 
 def _explanation(group: JobGroup, *, details: bool) -> Html | None:
-    if group.status is Status.HUNG:
+    if group.status in (Status.HUNG, Status.BEHIND_HUNG_CALLS):
         return restart_advice(name for job in group.jobs for name in (*job.hung_calls_on, *job.hung_on))
     return element("bdi", group.error) if details and group.cause else None
 

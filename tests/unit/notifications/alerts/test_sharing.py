@@ -608,7 +608,7 @@ def test_advice_on_a_hung_call_leads_to_its_restart_and_rerun(site, cancels):
     with site.simulate(instances=2) as simulation:
         simulation.advance(days=1)
     assert "to end the hung call" in pages["job"]
-    assert ("If the run has attempts left (see max_attempts), cancel it first" in pages["job"]) is not cancels
+    assert "Cancel a run only if it must not start again" in pages["job"]
     assert "This run is not started again." in site.texts[0]
     assert "Restart its instance first" in pages["run"]
     assert ("--missing`" in site.texts[-2]) is not cancels
