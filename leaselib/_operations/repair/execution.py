@@ -201,10 +201,12 @@ class PlannedRepair(Action):
         return work
 
     def _note_errors(self, job: JobRepair, failures: list[RunRecord]) -> None:
-        if not job.awaited_slots:
-            return
+        """Keep the errors of the runs that have ended since the plan was made."""
+        planned = job.plan.state
+        unfinished_slots = {run.slot_ms for run in planned.unfinished}
         for run in failures:
-            if run.ended_ms is not None and run.ended_ms > self._started_ms:
+            is_new = planned.newest is None or run.slot_ms > planned.newest.slot_ms
+            if is_new or run.slot_ms in unfinished_slots:
                 self.result.failed_calls[run.job, run.slot_ms] = run.error or ""
 
     def _leave(self, name: str) -> None:
