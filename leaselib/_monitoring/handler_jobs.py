@@ -1,34 +1,162 @@
-"""List the running or the finished jobs of one handler. No index has them by handler, so jobs have to be read."""
+"""List and search the jobs of one handler. Most indexes do not separate the handlers, so jobs have to be read."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Literal
+from typing import Literal, NamedTuple, TypeVar
 
-from leaselib._model.requests import FindJobs
+from leaselib._model import generated_names
+from leaselib._model.decoding import skip_invalid
+from leaselib._model.records import JobState
+from leaselib._model.registry import stored_definition_of
+from leaselib._model.requests import FindJobs, GetJobStates
+from leaselib._model.rules.limits import MAX_TIME_MS
+from leaselib._monitoring import conditions
+from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.listing import MAX_SEARCHED_NAMES, MAX_VERIFIED_JOBS, JobListing, JobPage
+from leaselib._monitoring.search_terms import ArgumentTerm, name_matches
+from leaselib._operations.storage import MAX_NAMES_PER_PAGE
+from leaselib._util import clock
+from leaselib._util.batching import batched
 
-HandlerJobState = Literal["running", "finished"]
+T = TypeVar("T")
+HandlerJobState = Literal["waiting", "running", "failed", "finished"]
+
+MAX_SCAN_MS = 4_500
+"""The limit is a time, because the cost of reading a job depends on its arguments and on the distance to the store."""
+JOBS_PER_READ = 500
+"""Without their runs, jobs are cheap to read, and the round trips to a hosted store would take most of the time."""
+MAX_SUGGESTED_KEYS = 20
 
 
 def handler_jobs(
     listing: JobListing, handler: str, state: HandlerJobState, *, search: str, offset: int, limit: int
 ) -> JobPage:
     """Return one page of the jobs whose names contain `search`, ignoring case. Finished jobs come newest first."""
-    wants_running = state == "running"
-    query = FindJobs("running" if wants_running else "expires")
-    indexed = list(listing.candidates([query], MAX_SEARCHED_NAMES))
-    if not wants_running:
-        indexed.reverse()
-    term = search.casefold()
-    names = [name for name in indexed if term in name.casefold()]
-    if len(names) > MAX_VERIFIED_JOBS:  # Not all can be read, so begin with those that are named after the handler.
-        names.sort(key=lambda name: handler not in name)
-
+    indexed = list(listing.candidates(_queries(handler, state), MAX_SEARCHED_NAMES))
+    names = _in_reading_order([name for name in indexed if name_matches(name, search)], handler, state)
     jobs = listing.read(names[:MAX_VERIFIED_JOBS])
-    # A one-off gets its expiry as its run starts, so it is in both indexes until that run ends.
-    matches = (job for job in jobs if job.handler == handler and bool(job.state.unfinished) == wants_running)
+    matches = (job for job in jobs if job.handler == handler and _is_in_state(job, state))
     page = [job.state.job for job in islice(matches, offset, offset + limit + 1)]
     has_more = len(page) > limit
     has_unread_jobs = len(names) > MAX_VERIFIED_JOBS and not has_more
-    return JobPage(page[:limit], has_more, truncated=has_unread_jobs or len(indexed) == MAX_SEARCHED_NAMES)
+    return JobPage(page[:limit], has_more, truncated=has_unread_jobs or len(indexed) >= MAX_SEARCHED_NAMES)
+
+
+class ScanReport(NamedTuple):
+    """How many of the handler's jobs a scan has examined, and their arguments' names if none had the wanted one."""
+
+    examined: int
+    other_keys: list[str]
+
+
+class ArgumentScan:
+    """One search for the jobs that have an argument. A name that contains the whole search text matches too."""
+
+    def __init__(self, listing: JobListing, handler: str, state: HandlerJobState, term: ArgumentTerm) -> None:
+        self._listing = listing
+        self._handler = handler
+        self._state = state
+        self._term = term
+        self._deadline_ms = clock.SYSTEM.boot_ms() + MAX_SCAN_MS
+        self._is_incomplete = False
+        self._examined = 0
+        self._keys: set[str] = set()
+
+    def page(self, offset: int, limit: int) -> JobPage:
+        """Read jobs until the page is full, or the time has run out."""
+        names = list(islice(self._matching_names(), offset, offset + limit + 1))
+        return JobPage(names[:limit], has_more=len(names) > limit, truncated=self._is_incomplete)
+
+    def report(self) -> ScanReport:
+        """Return what `page` has seen."""
+        is_known_key = any(self._term.has_key(key) for key in self._keys)
+        return ScanReport(self._examined, [] if is_known_key else sorted(self._keys)[:MAX_SUGGESTED_KEYS])
+
+    def _matching_names(self) -> Iterator[str]:
+        listing = self._listing
+        for batch in self._until_deadline(self._batches()):
+            records = listing.store.send_request(GetJobStates(batch), listing.timeout)
+            found = [record.job for record in records if isinstance(record, JobState) and self._examine(record)]
+            for job in listing.read(found):
+                if _is_in_state(job, self._state):
+                    yield job.state.job
+
+    def _examine(self, record: JobState) -> bool:
+        """Count a job if it is the handler's, and return whether it matches."""
+        if record.facts.handler != self._handler:
+            return False
+        definition = next(skip_invalid(stored_definition_of, [record.metadata]), None)
+        if definition is None:
+            return False
+        self._examined += 1
+        self._keys.update(definition.kwargs)
+        return self._term.matches(definition.kwargs) or name_matches(record.job, self._term.text)
+
+    def _batches(self) -> Iterator[tuple[str, ...]]:
+        """Yield the names to read. On a slow store, listing them all would leave no time to read the first ones."""
+        queries = _queries(self._handler, self._state)
+        first = self._first_names(queries[0])
+        yield from batched(_in_reading_order(first, self._handler, self._state), JOBS_PER_READ)
+
+        already_read = set(first)
+        indexed = self._listing.candidates(queries, MAX_SEARCHED_NAMES)
+        others = list(self._until_deadline(name for name in indexed if name not in already_read))
+        if len(first) + len(others) >= MAX_SEARCHED_NAMES:
+            self._is_incomplete = True
+        yield from batched(_in_reading_order(others, self._handler, self._state), JOBS_PER_READ)
+
+    def _first_names(self, query: FindJobs) -> list[str]:
+        """Return the part of an index with which its list begins. For finished jobs, that is the end."""
+        listing = self._listing
+        offset = 0
+        if self._state == "finished":
+            offset = max(0, listing.total([query], MAX_SEARCHED_NAMES).value - MAX_NAMES_PER_PAGE)
+        found = listing.store.send_request(query._replace(offset=offset, limit=MAX_NAMES_PER_PAGE), listing.timeout)
+        return [member.job for member in found.jobs]
+
+    def _until_deadline(self, items: Iterable[T]) -> Iterator[T]:
+        """Yield items while there is time. The first is always yielded, so that even the slowest store is searched."""
+        for position, item in enumerate(items):
+            if position and clock.SYSTEM.boot_ms() >= self._deadline_ms:
+                self._is_incomplete = True
+                return
+            yield item
+
+
+def _queries(handler: str, state: HandlerJobState) -> list[FindJobs]:
+    """Return the index ranges that contain the handler's jobs in a state."""
+    if state == "waiting":  # A handler's index lacks its jobs that are paused without an end.
+        return [FindJobs("due", handler), FindJobs("paused", min_ms=MAX_TIME_MS)]
+    if state == "finished":
+        return [FindJobs("expires")]
+    return [FindJobs(state)]
+
+
+def _in_reading_order(indexed: list[str], handler: str, state: HandlerJobState) -> list[str]:
+    names = indexed[::-1] if state == "finished" else indexed
+    if len(names) > MAX_VERIFIED_JOBS:  # Not all may be read, so begin with those that are likely to be the handler's.
+        return sorted(names, key=lambda name: _distance(name, handler))
+    return names
+
+
+def _distance(name: str, handler: str) -> int:
+    """Rank a name by how unlikely its job is to be the handler's."""
+    if name.startswith(f"{handler}:"):
+        return 0
+    if generated_names.split(name):  # It was generated for another handler.
+        return 2
+    return 0 if handler in name else 1
+
+
+def _is_in_state(job: DefinedJob, state: HandlerJobState) -> bool:
+    match state:
+        case "waiting":
+            return job.state.facts.due_ms is not None
+        case "running":
+            return bool(job.state.unfinished)
+        case "failed":
+            return conditions.has_failed(job)
+        case "finished":  # A one-off gets its expiry as its run starts.
+            return not job.state.unfinished

@@ -1,30 +1,38 @@
-"""The running or the finished jobs of one handler."""
+"""The running or the finished jobs of one handler, and the results of a search in any of its lists."""
 
 from __future__ import annotations
 
 from datetime import datetime
 
+from leaselib._monitoring.display import pluralize
+from leaselib._monitoring.handler_jobs import ScanReport
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._queries import HandlerSelection, JobList
-from leaselib.dashboard._views.components import handler_lists, heading, note, pager, table
-from leaselib.dashboard._views.jobs import COLUMNS, INCOMPLETE_NOTE, job_row
+from leaselib.dashboard._queries import HandlerJobList, HandlerSelection
+from leaselib.dashboard._views.components import heading, note, pager
+from leaselib.dashboard._views.handler_tabs import handler_tabs
+from leaselib.dashboard._views.jobs import INCOMPLETE_NOTE, job_row, job_table
 from leaselib.dashboard._views.layout import Page
 
 
-def handler_jobs_page(selection: HandlerSelection, job_list: JobList, now: datetime, *, details: bool) -> Page:
+def handler_jobs_page(selection: HandlerSelection, found: HandlerJobList, now: datetime, *, details: bool) -> Page:
     title = f"{selection.state.capitalize()} jobs"
-    rows = [job_row(job, job_list, now, details=details) for job in job_list.jobs]
+    rows = [job_row(job, found.histories, now, details=details) for job in found.jobs]
     content = join(
-        heading(join(f"{title} of ", element("bdi", selection.handler)), _search_form(selection)),
-        handler_lists(selection.handler, selected=selection.state),
-        table(title, COLUMNS, rows, "jobs", _why_empty(selection)),
-        note(INCOMPLETE_NOTE) if job_list.incomplete else None,
-        pager(selection.page_number, None, selection.url, has_next=job_list.has_next),
+        heading(join(f"{title} of ", element("bdi", selection.handler))),
+        handler_tabs(selection, details=details),
+        _incomplete_scan(found.scan) if found.scan and found.incomplete else None,
+        job_table(title, rows, _why_empty(selection, found)),
+        note(INCOMPLETE_NOTE) if found.incomplete and not found.scan else None,
+        note(_explain_search(found, details=details)) if selection.search else None,
+        pager(selection.page_number, None, selection.url, has_next=found.has_next),
     )
-    return Page(title=title, tab="handlers", content=content)
+    # A scan reads every job, so an open page must not repeat it.
+    return Page(title=title, tab="handlers", content=content, is_final=found.scan is not None)
 
 
-def _why_empty(selection: HandlerSelection) -> str:
+def _why_empty(selection: HandlerSelection, found: HandlerJobList) -> str:
+    if selection.search and found.incomplete:
+        return "No match was found before the search stopped."
     if selection.page_number > 1:
         return "There are no more jobs to list."
     if selection.search:
@@ -34,14 +42,27 @@ def _why_empty(selection: HandlerSelection) -> str:
     return "No jobs are running."
 
 
-def _search_form(selection: HandlerSelection) -> Html:
+def _incomplete_scan(scan: ScanReport) -> Html:
     return element(
-        "form",
-        element("label", "Search", for_="q"),
-        element("input", type="search", id="q", name="q", value=selection.search, autocomplete="off"),
-        element("button", "Search"),
-        element("input", type="hidden", name="handler", value=selection.handler),
-        role="search",
-        method="get",
-        action=selection.state,
+        "p",
+        "Only some of the jobs were examined, so this result may be incomplete. ",
+        f"The search reached its limit after {pluralize(scan.examined, 'job')} of this handler. In Python, ",
+        element("code", "scheduler.find_jobs(handler=...)"),
+        " returns them all with their arguments.",
+        class_="caution",
+    )
+
+
+def _explain_search(found: HandlerJobList, *, details: bool) -> str:
+    if not details:
+        return "Only names were searched, because this dashboard hides arguments."
+    if found.scan is None:
+        return "Only names were searched. To search for an argument, type its name and value, such as user=42."
+    if found.jobs:
+        return "This result does not refresh. Search again to update it."
+    if found.scan.other_keys:
+        return f"No examined job has an argument of that name. They have: {', '.join(found.scan.other_keys)}."
+    return (
+        "The job may be under another tab, or its retention may have ended. "
+        "A search takes one argument and its whole value, as a job's page shows it."
     )

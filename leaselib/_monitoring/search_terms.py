@@ -1,0 +1,80 @@
+"""Compare what a user has typed into a handler's search box with the names and arguments of its jobs.
+
+The typed text is never converted, so `zip=01234` does not find the number 1234, and no character is a wildcard.
+"""
+
+from __future__ import annotations
+
+import json
+import unicodedata
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from leaselib._model import generated_names
+
+MIN_GENERATED_DIGITS = 7
+"""Fewer digits, such as a user's ID, occur by chance in some of 30,000 generated names."""
+_QUOTES = "\"'“”„‘’‚«»"
+_INVISIBLE = dict.fromkeys(map(ord, "\u200b\u200e\u200f\u202a\u202c\u2060\ufeff"))
+"""The characters that come along unseen when text is copied from a mail, an address book or a file."""
+_to_json = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def name_matches(name: str, search: str) -> bool:
+    """Return whether a job's name contains a text, ignoring case and chance matches among generated digits."""
+    term = search.casefold()
+    if term not in name.casefold():
+        return False
+    may_match_by_chance = 0 < len(term) < MIN_GENERATED_DIGITS and ":" not in term
+    if may_match_by_chance and (parts := generated_names.split(name)):
+        prefix, _ = parts
+        return term in prefix.casefold()
+    return True
+
+
+class ArgumentTerm(NamedTuple):
+    """A search such as `user=42`: the text as it was typed, and its two parts in normalized form."""
+
+    text: str
+    key: str
+    value: str
+
+    @classmethod
+    def parse(cls, search: str) -> ArgumentTerm | None:
+        """Split a search at its first equals sign. Return None if it does not name an argument."""
+        key, equals, value = search.partition("=")
+        key = _unquote(_normalize(key))
+        return cls(search, key, _normalize(value)) if key and equals else None
+
+    def has_key(self, key: str) -> bool:
+        """Return whether the search is for the argument of this name."""
+        return _normalize(key) == self.key
+
+    def matches(self, kwargs: Mapping[str, object]) -> bool:
+        """Return whether the argument is the whole value, or is a list that contains it."""
+        wanted = self.value, _unquote(self.value)  # The quotes may also be part of the argument.
+        for key, argument in kwargs.items():
+            if self.has_key(key) and any(_normalize(text) in wanted for text in _spellings(argument)):
+                return True
+        return False
+
+
+def _spellings(argument: object) -> Iterator[str]:
+    """Yield an argument and the items of a list as Python prints them, and as a job's page shows them."""
+    items = argument if isinstance(argument, list) else []
+    for value in (argument, *items):
+        yield str(value)
+        if type(value) is not int:  # The usual ID has only one spelling.
+            yield _to_json(value)
+
+
+def _normalize(text: str) -> str:
+    """Remove the differences in case, in spacing and in the encoding of accents."""
+    if not text.isascii():
+        text = unicodedata.normalize("NFD", text.translate(_INVISIBLE))
+    return " ".join(text.casefold().split())
+
+
+def _unquote(text: str) -> str:
+    is_quoted = len(text) > 1 and text[0] in _QUOTES and text[-1] in _QUOTES
+    return text[1:-1].strip() if is_quoted else text
