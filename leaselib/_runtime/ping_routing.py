@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from leaselib._config.stored import StoredHandler
-from leaselib._core import InstanceState, LoadedJob
+from leaselib._core import CodeJob, InstanceState, LoadedJob
 from leaselib._model.records import RunRecord
 from leaselib._model.registry import handler_name_of
 from leaselib._notifications.pings.sending import Pings
@@ -46,4 +46,6 @@ class PingRouter:
         recurs = isinstance(owner, LoadedJob) and not isinstance(owner.schedule, At)
         if handler is not None and recurs and urls.names_job:
             handler = None  # The job has a lasting check of its own, which can fail while the others work.
+        elif isinstance(owner, CodeJob) and not recurs:
+            handler = owner.function  # It stands for its one-offs in the log, because their number has no limit.
         self._pings.put(event, job, urls, slot_ms, handler)

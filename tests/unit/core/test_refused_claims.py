@@ -95,6 +95,18 @@ def test_new_job_epoch_in_a_claim_response_stops_only_that_jobs_slot():
     assert [event.job for event in a.events("start") if event.slot_ms == SLOT_MS] == ["other"]
 
 
+def test_epoch_of_a_removed_job_is_forgotten():
+    world = World()
+    world.inject(WithJobEpochs({"job": "1-aa", "other": "2-bb"}))
+    a = world.instance(spec(), spec("other"))
+    world.advance(MINUTE_MS)
+    epochs = a.coordinator.health._epochs
+    assert "job" in epochs
+    a.remove("job")
+    world.advance(MINUTE_MS)
+    assert epochs.keys() - {None} == {"other"}
+
+
 def test_new_epoch_of_a_stored_job_is_not_a_data_loss():
     """A stored job gets a new epoch whenever it expires and is put again."""
     world = World()

@@ -116,6 +116,20 @@ def test_overdue_scan_names_the_job_its_slot_and_its_handler():
     assert (event.job, event.slot, event.handler) == ("mail:1", slot, "send")
 
 
+def test_backlog_is_logged_as_a_count_and_listeners_hear_of_each_job(caplog):
+    clock = OffsetClock(-DAY_MS)
+    store = MemoryStore(clock=clock)
+    for number in range(40):
+        store.put_job(f"mail:{number}", "send", At(store.now()))
+    clock.offset_ms = 0
+    with started(store) as app:
+        with app.engine.lock:
+            app.engine.start_overdue_scan()
+        until(lambda: "Overdue jobs of handler 'send': 30 more, 40 so far. No running instance" in caplog.text)
+    assert len(app.named("overdue")) == 40
+    assert sum(record.levelno == logging.WARNING for record in caplog.records) == 11
+
+
 def test_overdue_scan_without_a_thread_is_skipped_and_logged(monkeypatch, caplog):
     caplog.set_level(logging.INFO, "leaselib")
     refuse_threads(monkeypatch, "overdue")

@@ -1,7 +1,7 @@
 """A result that cannot be stored is reported once, and the run still succeeds."""
 
 import math
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -41,6 +41,17 @@ def test_job_in_code_warns_once_with_the_type_or_size_but_not_the_value(caplog, 
     assert warning.startswith("Job 'sync' returned a value that cannot be stored")
     assert explanation in warning
     assert "secret" not in warning
+
+
+def test_each_function_warns_once_for_all_its_one_offs_in_code(caplog):
+    scheduler = Scheduler(MemoryStore())
+    with Simulation(scheduler) as simulation:
+        soon = At(simulation.now + timedelta(seconds=5))
+        for user in range(5):
+            scheduler.add(lambda: {"a set"}, soon, name=f"mail:{user}")
+            scheduler.add(lambda: b"bytes", soon, name=f"text:{user}")
+        simulation.advance(minutes=1)
+    assert sorted(warning.partition(":")[0] for warning in warnings_in(caplog)) == ["Job 'mail", "Job 'text"]
 
 
 def test_each_handler_warns_once_for_all_its_jobs(caplog):

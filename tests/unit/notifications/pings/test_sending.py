@@ -411,6 +411,15 @@ def test_broken_url_of_a_handler_warns_once_unless_its_jobs_have_lasting_checks(
     assert sorted(re.findall("ping for (.*) did not reach", caplog.text)) == sources
 
 
+def test_broken_url_warns_once_for_the_one_offs_in_code_of_one_function(monitor, caplog):
+    monitor.responses = {"/a": [404], "/b": [404]}
+    with started(jitter=0, catch_up=60, ping={"success": f"{monitor.url}/{{slug}}"}) as app:
+        for name in "ab":
+            app.scheduler.add(lambda: None, At(app.scheduler.store.now()), name=name)
+        until(lambda: len(monitor.received) == 2)
+    assert caplog.text.count("did not reach") == 1
+
+
 EXITING_PROGRAM = """
 import sys
 from leaselib import MemoryStore, Scheduler
