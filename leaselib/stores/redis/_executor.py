@@ -15,6 +15,7 @@ import redis
 from leaselib._model.store_errors import RejectionError
 from leaselib._util import randomness
 from leaselib._util.batching import batched
+from leaselib._util.suggestions import Invocation, invoked_as
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _script
@@ -53,7 +54,8 @@ class Result(NamedTuple):
 class ScriptExecutor:
     """Builds script operations and runs them through a router."""
 
-    def __init__(self, config: RedisConfig, keyspace: Keyspace, router: Router) -> None:
+    def __init__(self, config: RedisConfig, keyspace: Keyspace, router: Router, invocation: Invocation) -> None:
+        self._invocation = invocation
         self._config = config
         self.keyspace = keyspace
         self.router = router
@@ -122,7 +124,8 @@ class ScriptExecutor:
 
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
         """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
-        translated = to_store_error(error, self._describe(node))
+        with invoked_as(self._invocation):
+            translated = to_store_error(error, self._describe(node))
         if self._sharded and job is not None:
             error_class = StoreError if translated.transient else RejectionError
             return error_class(str(translated), transient=True, job=job)

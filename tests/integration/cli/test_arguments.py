@@ -287,7 +287,7 @@ def test_importing_the_main_module_runs_no_command(monkeypatch, capsys):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["delete", "sync", "--dry-run"], "--dry-run requires --handler or --prefix"),
+        (["delete", "sync", "--dry-run"], "--dry-run requires --handler, --prefix or --finished"),
         (["rerun", "--failed", "--dry-run"], "--dry-run needs --missing"),
         (["rerun", "--missing", "--error", " "], "--error needs some text"),
         (["resume", "--handler", "mail", "--bulk-only"], "--bulk-only does not apply"),
