@@ -43,7 +43,7 @@ def test_second_bug_is_shown_with_the_command_for_its_traceback(open_shop, kind,
 def test_error_of_lost_slots_is_shown_beside_the_json(open_shop, flags):
     shop = open_shop(3)
     shop.fails = second_bug
-    assert "(and 2 similar calls) failed" in shop.command("rerun", *flags, "--json", code=1)
+    assert "LookupError" in shop.command("rerun", *flags, "--json", code=1)
     assert json.loads(shop.out)["failed"] == 3
 
 
@@ -70,3 +70,4 @@ def test_errors_of_many_one_offs_take_a_few_lines(open_shop, messages, lines):
     output = shop.repair(code=1)
     assert output.count("LookupError") == lines
     assert ("For the other errors" in output) == (lines > 1)
+    assert ("and 7 other jobs failed" in output) == (lines == 1)

@@ -611,5 +611,6 @@ def test_advice_on_a_hung_call_leads_to_its_restart_and_rerun(site, cancels):
     assert "Cancel a run only if it must not start again" in pages["job"]
     assert "This run is not started again." in site.texts[0]
     assert "Restart its instance first" in pages["run"]
-    assert ("--missing`" in site.texts[-2]) is not cancels
+    assert ("URL --missing`" in site.texts[-2]) is not cancels
+    assert ("rerun URL newsletter 2026-" in site.texts[0]) is cancels
     assert "Its work is done, so do not run it again." in site.texts[-1]
