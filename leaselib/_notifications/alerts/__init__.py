@@ -4,7 +4,12 @@
 | --- | --- |
 | `texts` | Which events need an operator, and what does the alert say? |
 | `policy` | Is an alert sent now, later or not at all? |
+| `limits` | Has it been reported already, or does a rate limit hold it back? |
+| `findings` | Does its problem remain? |
+| `outbox` | What has this instance yet to send and to save? |
 | `ledger` | What have the other instances sent, or left unsent? |
 | `owners` | Which program sends it, if several share the store? |
+| `budget` | How long does a stopping instance wait for the store? |
 | `delivery` | Which thread calls the functions? |
+| `watchdog` | Is one of them stuck? |
 """

@@ -10,7 +10,7 @@ from leaselib._model.requests import FindJobs
 from leaselib._model.time_limits import REQUEST_TIMEOUT_S
 from leaselib._model.views import Run
 from leaselib._monitoring.definitions import read_fleet
-from leaselib._monitoring.overview import overview
+from leaselib._monitoring.overview import read_views
 from leaselib._monitoring.views import JobView
 from leaselib._notifications.alerts.ledger import MAX_JOBS, Alert
 from leaselib._operations.storage import walk_index
@@ -52,11 +52,12 @@ def examine(store: Store, alert: Alert) -> Findings:
 
 
 def _examine_jobs(store: Store, alert: Alert, jobs: list[str]) -> Findings:
-    hung = {job for job, _ in read_fleet(store, None, REQUEST_TIMEOUT_S).hung_calls()}
+    fleet = read_fleet(store, None, REQUEST_TIMEOUT_S)
+    hung = {job for job, _ in fleet.hung_calls()}
     affected = []
     needs_rerun = False
     hung_instances: set[str] = set()
-    for view in overview(store, jobs, timeout=REQUEST_TIMEOUT_S):
+    for view in read_views(store, jobs, fleet, None, REQUEST_TIMEOUT_S, with_failed_slots=True):
         if view.error:  # Nothing is known about a job that cannot be read.
             affected.append(view)
             needs_rerun = True

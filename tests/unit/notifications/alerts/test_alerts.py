@@ -9,6 +9,7 @@ import pytest
 from flask import Flask, current_app
 
 from leaselib import At, ConfigurationError, Event, Every, Scheduler, StoreError
+from leaselib._notifications.alerts import limits
 from leaselib._notifications.alerts import policy as alerts
 from leaselib._notifications.alerts.ledger import MAX_JOBS
 from leaselib._notifications.alerts.texts import Incident
@@ -278,7 +279,7 @@ def test_subject_of_each_event(inbox, name, reason, subjects):
 def test_no_alert_suggests_a_command_for_a_memory_store(inbox, name, reason):
     timeline = Timeline(inbox)
     with invoked_as(MemoryStore()._invocation):
-        for number in range(alerts.MAX_TOPICS + 1):
+        for number in range(limits.MAX_TOPICS + 1):
             timeline.emit(name, reason, f"No. {number}")
         timeline.wait(10)
     assert inbox.texts

@@ -9,7 +9,7 @@ import pytest
 from leaselib import Every, MemoryStore, Scheduler
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import PutEntry
-from leaselib._notifications.alerts import findings
+from leaselib._notifications.alerts import findings, limits
 from leaselib._notifications.alerts import policy as alerts
 from leaselib._notifications.alerts.ledger import Alert, Ledger
 from leaselib._util.clock import to_ms
@@ -87,10 +87,10 @@ def test_each_program_hears_of_its_lost_slots_and_of_a_loss_of_data(start, store
 
 def test_many_failures_of_one_program_do_not_use_up_the_alerts_of_another(start, memory):
     billing, shop = start(memory, "billing"), start(memory, "shop")
-    for number in range(alerts.MAX_TOPICS + 1):
+    for number in range(limits.MAX_TOPICS + 1):
         shop.notice("failed", f"shop-{number}")
     billing.notice("failed", "billing-export")
-    assert shop.subjects[alerts.MAX_TOPICS :] == ["More jobs have problems (failed)"]
+    assert shop.subjects[limits.MAX_TOPICS :] == ["More jobs have problems (failed)"]
     assert billing.subjects == ["billing-export failed"]
 
 
@@ -178,7 +178,7 @@ def rewrite_as_release_0_8(store):
     alert = Alert.decode(entry.text)
     alert = alert._replace(topic="lost slots") if alert.kind == "skip" else alert
     fields = {name: value for name, value in alert._asdict().items() if name not in ("program", "losses")}
-    key = alerts._key(entry.name.split()[0], alert)
+    key = limits.key_of(entry.name.split()[0], alert)
     store.send_request(PutEntry(EntryKind.UNSENT_ALERTS, entry.name, ""))
     store.send_request(PutEntry(EntryKind.UNSENT_ALERTS, key, json.dumps(fields)))
 

@@ -6,8 +6,9 @@ from leaselib import At, Event
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._notifications.alerts.ledger import MAX_SENDING_MS, Alert, Ledger
+from leaselib._notifications.alerts.limits import MAX_TOPICS
 from leaselib._notifications.alerts.owners import Program
-from leaselib._notifications.alerts.policy import MAX_TOPICS, Alerts
+from leaselib._notifications.alerts.policy import Alerts
 from leaselib._notifications.alerts.texts import Incident
 from leaselib._notifications.late_returns import LateReturn
 from leaselib._notifications.listeners import Listeners
@@ -137,16 +138,19 @@ def test_offer_to_another_program_gathers_further_jobs_without_being_extended(sc
     for name in ("remind:1", "remind:2"):
         scripted.put(name, At(START))
         instance.emit("overdue", name, handler="remind")
-        scripted.sleep(1)
+        instance.wait(1)
     (offer,) = unsent(scripted).values()
     assert (offer.jobs, offer.since_ms) == (("remind:1", "remind:2"), first_ms)
 
 
 def test_alert_is_not_offered_if_one_about_the_same_handler_is_waiting_here(scripted, instance):
+    instance.mail_is_down = True
     instance.emit("overdue", "remind:deleted", handler="remind")
+    instance.wait(1)
     scripted.put("remind:1", At(START))
     instance.emit("overdue", "remind:1", handler="remind")
-    assert unsent(scripted) == {}
+    instance.wait(1)
+    assert [alert.jobs for alert in unsent(scripted).values()] == [("remind:deleted", "remind:1")]
 
 
 @pytest.mark.parametrize("is_waiting_here", [False, True])

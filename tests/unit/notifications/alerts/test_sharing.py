@@ -11,6 +11,7 @@ import pytest
 from leaselib import At, Every, MemoryStore, Scheduler, StoreError
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
+from leaselib._notifications.alerts import outbox
 from leaselib._notifications.alerts import policy as alerts
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
@@ -283,7 +284,7 @@ def test_slot_that_is_lost_at_the_very_time_of_another_alert_is_reported(site):
             ctx.sleep(100)
 
     site.scheduler.cron(minute=0, name="orders")(export)
-    site.scheduler.cron(minute=0, second=alerts.GATHER_MS // 1000, name="rates")(export)
+    site.scheduler.cron(minute=0, second=outbox.GATHER_MS // 1000, name="rates")(export)
     with site.simulate() as simulation:
         simulation.advance(hours=1)
         simulation.store.run_now("orders")
@@ -421,14 +422,14 @@ def test_simulation_reports_blocked_and_overdue_jobs(site):
 @pytest.mark.parametrize("refused", [ListEntries, PutEntry])
 def test_alert_is_sent_once_by_an_instance_that_cannot_consult_the_store(site, monkeypatch, refused):
     with site.simulate(instances=1) as simulation:
-        send = simulation.store.send_request
+        send = simulation.store.send_requests
 
-        def refuse(request, *timeout):
-            if isinstance(request, refused) and "alerts" in request.kind:
+        def refuse(requests, *timeout):
+            if any(isinstance(request, refused) and "alerts" in request.kind for request in requests):
                 raise StoreError("The server is away.", transient=True)
-            return send(request, *timeout)
+            return send(requests, *timeout)
 
-        monkeypatch.setattr(simulation.store, "send_request", refuse)
+        monkeypatch.setattr(simulation.store, "send_requests", refuse)
         site.invoice("anna")
         site.invoice("ben")
     assert site.subjects == ["invoice failed (ConnectionError)"]
@@ -439,15 +440,15 @@ def test_alerts_of_one_outage_wait_for_the_store_only_once(site, monkeypatch):
         site.scheduler.add(site.call_api, Every(hours=1), name=f"report-{number}")
     with site.simulate(instances=1) as simulation:
         simulation.advance(seconds=5)
-        send, timeouts = simulation.store.send_request, []
+        send, timeouts = simulation.store.send_requests, []
 
-        def time_out(request, *timeout):
-            if isinstance(request, ListEntries | PutEntry) and "alerts" in request.kind:
-                timeouts.append(request)
+        def time_out(requests, *timeout):
+            if any(isinstance(request, ListEntries | PutEntry) and "alerts" in request.kind for request in requests):
+                timeouts.append(requests)
                 raise StoreError("The server did not respond.", transient=True)
-            return send(request, *timeout)
+            return send(requests, *timeout)
 
-        monkeypatch.setattr(simulation.store, "send_request", time_out)
+        monkeypatch.setattr(simulation.store, "send_requests", time_out)
         simulation.advance(seconds=58)
         assert len(site.subjects) == 6
         assert len(timeouts) <= 2  # The overdue scan also looks for unsent alerts.
@@ -456,15 +457,15 @@ def test_alerts_of_one_outage_wait_for_the_store_only_once(site, monkeypatch):
 def test_alert_that_could_not_be_saved_is_saved_before_a_restart(site, monkeypatch):
     with site.simulate(instances=1) as simulation:
         site.invoice("anna")
-        send = simulation.store.send_request
+        send = simulation.store.send_requests
 
-        def refuse(request, *timeout):
-            if isinstance(request, PutEntry) and "alerts" in request.kind:
+        def refuse(requests, *timeout):
+            if any(isinstance(request, PutEntry) and "alerts" in request.kind for request in requests):
                 raise StoreError("The server is away.", transient=True)
-            return send(request, *timeout)
+            return send(requests, *timeout)
 
         with monkeypatch.context() as patch:
-            patch.setattr(simulation.store, "send_request", refuse)
+            patch.setattr(simulation.store, "send_requests", refuse)
             site.invoice("ben")
         site.recycle()
         simulation.advance(hours=2)

@@ -1,0 +1,103 @@
+"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`.
+
+A *topic* is what an alert is about, usually a job or a handler. The *quiet period* is the hour after it was sent. A
+*key* combines an alert function, a kind and a topic, and identifies an alert. A *marker* is a further key that the
+ledger records as sent, although it has no alert of its own. Instances of different releases share keys and markers, so
+their form must not change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from leaselib._model.entries import short_digest
+from leaselib._notifications.alerts.ledger import Alert
+
+MAX_TOPICS = 10
+"""How many topics of one kind get their own alert in a quiet period. Further problems share a summary."""
+
+SentTimes = Mapping[str, int]
+
+
+def key_of(function_name: str, alert: Alert) -> str:
+    """Return the key of an alert for one alert function."""
+    return f"{function_name} {alert.kind} {short_digest(alert.topic)}"
+
+
+def function_name_of(key: str) -> str:
+    """Return the part of a key that names the alert function."""
+    return key.partition(" ")[0]
+
+
+def markers_of(key: str, alert: Alert, program: str) -> list[str]:
+    """Return the markers that record which program has sent an alert, and which losses it has reported."""
+    loss_markers = [f"loss {key} {short_digest(loss)}" for loss in alert.losses]
+    return [_program_marker(program, key), *loss_markers]
+
+
+def has_been_reported(key: str, alert: Alert, sent_times: SentTimes) -> bool:
+    """Return whether an alert that was sent after the problem began has reported it too."""
+    sent_ms = sent_times.get(key)
+    if not alert.losses:
+        return sent_ms is not None and alert.since_ms <= sent_ms
+    times = loss_times(key, alert, sent_times)
+    if alert.kind == "returned":  # Each call has its own command, so no other alert stands in for it.
+        return len(times) == len(alert.losses)
+    if sent_ms is not None and alert.since_ms < sent_ms:
+        return True
+    # An alert of the same millisecond, or from before or after a deploy, counts only if it had these losses.
+    return len(times) == len(alert.losses) and alert.since_ms <= min(times.values())
+
+
+def quiet_since_ms(key: str, alert: Alert, sent_times: SentTimes) -> int | None:
+    """Return when the quiet period that holds an alert back began, or None if the alert may be sent."""
+    if not alert.losses:
+        return sent_times.get(key)
+
+    # Each loss has its own quiet period, and the alert waits until the first of them ends.
+    times = loss_times(key, alert, sent_times)
+    if len(times) == len(alert.losses):
+        return min(times.values())
+
+    # A new loss is held back only after too many alerts. All markers of one alert have the same time.
+    recent_alert_times = set()
+    for marker, at_ms in sent_times.items():
+        if marker.startswith(f"loss {key} "):
+            recent_alert_times.add(at_ms)
+    if len(recent_alert_times) >= MAX_TOPICS:
+        return min(recent_alert_times)
+    return None
+
+
+def loss_times(key: str, alert: Alert, sent_times: SentTimes) -> dict[str, int]:
+    """Return when the function last got each of an alert's losses, if that was within the quiet period.
+
+    The alerts of every program count, because a deploy that adds or removes a job makes another program.
+    """
+    prefix = f"loss {function_name_of(key)} "
+    digests = {short_digest(loss) for loss in alert.losses}
+    times: dict[str, int] = {}
+    for marker, at_ms in sent_times.items():
+        digest = marker.rpartition(" ")[2]
+        if marker.startswith(prefix) and digest in digests:
+            times[digest] = max(at_ms, times.get(digest, at_ms))
+    return times
+
+
+def belongs_in_summary(
+    key: str, summary_key: str, program: str, sent_times: SentTimes, unsent: Mapping[str, Alert]
+) -> bool:
+    """Return whether a key is new, and the program has too many others of its kind among the sent and unsent ones."""
+    if key == summary_key or key in sent_times or key in unsent:
+        return False
+    markers = set(sent_times)
+    for unsent_key, alert in unsent.items():
+        markers.add(_program_marker(alert.program, unsent_key))
+    markers.discard(_program_marker(program, summary_key))
+    function_and_kind = key.rpartition(" ")[0]
+    prefix = _program_marker(program, f"{function_and_kind} ")
+    return sum(marker.startswith(prefix) for marker in markers) >= MAX_TOPICS
+
+
+def _program_marker(program: str, key: str) -> str:
+    return f"program {program} {key}"
