@@ -1,25 +1,45 @@
 """Find out how slow a store may be for instances with the default options. It takes about five minutes.
 
-    python benchmarks/bench_slow_store.py [--replies 0.6 2 4] [--url URL]
+    python benchmarks/bench_slow_store.py [--replies 0.6 2 4] [--url URL] [--alerts]
 
 All trials run at the same time, each in its own namespace and behind its own proxy, which delays every round trip. An
 instance has a job every 10 seconds, and another that always fails. When the store becomes slow, it starts a stored job
 of 90 seconds, and the runner of another stored job is killed. After two minutes, all connections are refused for six
 seconds. Then a second instance starts.
+
+With --alerts, one job or eight jobs fail instead, and their alerts are timed beside those of the previous release. At
+the default of 0.6 seconds per reply, that takes three minutes. Round trips are the time from the failure until the
+alert is recorded as sent, divided by the time of a reply. They include opening a connection.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import logging
 import multiprocessing
+import os
+import subprocess
+import sys
 import time
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
+from itertools import product
 from multiprocessing.synchronize import Event
+from pathlib import Path
 
-from harness.common import STORES, markdown_table, proxied, store_url
+from harness.common import (
+    BENCHMARKS,
+    PREVIOUS_VERSION,
+    PROJECT,
+    STORES,
+    markdown_table,
+    proxied,
+    release_source,
+    store_url,
+)
 
 from leaselib import At, RunContext, Scheduler, StoreError, open_store
 
@@ -109,9 +129,14 @@ def time_first_call(url: str) -> str:
     return f"{time.monotonic() - began_s:.0f} s"
 
 
+def in_new_namespace(server_url: str) -> str:
+    """Return the URL of an empty store on a server."""
+    return f"{server_url}{'&' if '?' in server_url else '?'}namespace=slow-{uuid.uuid4().hex[:12]}"
+
+
 def trial(label: str, server_url: str, reply_s: float) -> list[str]:
     """Return one row of the table."""
-    url = f"{server_url}{'&' if '?' in server_url else '?'}namespace=slow-{time.time_ns()}-{reply_s * 1000:.0f}"
+    url = in_new_namespace(server_url)
     processes = multiprocessing.get_context("spawn")
     is_running = processes.Event()
     doomed = processes.Process(target=run_doomed_instance, args=(url, is_running), daemon=True)
@@ -152,11 +177,40 @@ def trial(label: str, server_url: str, reply_s: float) -> list[str]:
     return [*row, str(len(alerts) - len(others)), "; ".join(others) or "none", first_call]
 
 
+def time_alerts(source: Path, server_url: str, reply_s: float, jobs: int) -> dict[str, float]:
+    """Run `harness.slow_alerts` with the package in a folder, and return its times."""
+    command = [sys.executable, "-m", "harness.slow_alerts", in_new_namespace(server_url), str(reply_s), str(jobs)]
+    output = subprocess.check_output(command, cwd=BENCHMARKS, env={**os.environ, "PYTHONPATH": str(source)})
+    return dict(json.loads(output))
+
+
+def compare_alerts(servers: dict[str, str], replies_s: list[float]) -> str:
+    """Return the table of the alerts' delays in this release and the previous one."""
+    trials = {}
+    with release_source(PREVIOUS_VERSION) as previous:
+        sources = {PREVIOUS_VERSION: previous, "current": PROJECT}
+        setups = list(product(servers, replies_s, sources))
+        with ThreadPoolExecutor(2 * len(setups)) as threads:
+            for (label, reply_s, release), jobs in product(setups, (1, 8)):
+                times = threads.submit(time_alerts, sources[release], servers[label], reply_s, jobs)
+                trials[label, reply_s, release, jobs] = times
+    rows = []
+    for label, reply_s, release in setups:
+        trips = trials[label, reply_s, release, 1].result()["end"] / reply_s
+        eight = trials[label, reply_s, release, 8].result()
+        ratio = eight["first"] / trials[label, reply_s, PREVIOUS_VERSION, 8].result()["first"]
+        first = f"{eight['first']:.1f} s ({ratio:.2f})"
+        rows.append([label, release, f"{reply_s:g} s", f"{trips:.0f}", first, f"{eight['last']:.0f} s"])
+    heads = ("Store", "Release", "Reply", "Round trips of one alert", "First of eight", "Last of eight")
+    return markdown_table(heads, rows, text_columns=2)
+
+
 def main() -> None:
     """Run the trials, and print their table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--replies", type=float, nargs="+", default=REPLIES_S, help="Use these seconds per round trip.")
+    parser.add_argument("--replies", type=float, nargs="+", help="Use these seconds per round trip.")
     parser.add_argument("--url", help="Use this disposable server instead of a temporary Redis and PostgreSQL.")
+    parser.add_argument("--alerts", action="store_true", help="Time alerts beside those of the previous release.")
     args = parser.parse_args()
     logging.disable()
     with contextlib.ExitStack() as stack:
@@ -164,10 +218,12 @@ def main() -> None:
             servers = {args.url.partition(":")[0]: stack.enter_context(store_url("other", args.url))}
         else:
             servers = {STORES[kind]: stack.enter_context(store_url(kind)) for kind in ("redis", "postgres")}
-        threads = stack.enter_context(ThreadPoolExecutor(len(servers) * len(args.replies)))
-        trials = [
-            threads.submit(trial, label, url, reply_s) for label, url in servers.items() for reply_s in args.replies
-        ]
+        if args.alerts:
+            print(compare_alerts(servers, args.replies or [0.6]))
+            return
+        replies_s = args.replies or REPLIES_S
+        threads = stack.enter_context(ThreadPoolExecutor(len(servers) * len(replies_s)))
+        trials = [threads.submit(trial, label, url, reply_s) for label, url in servers.items() for reply_s in replies_s]
         print(markdown_table(HEADS, [one.result() for one in trials]))
 
 

@@ -71,9 +71,9 @@ class ThreadGroup:
                 _log.exception("Internal error in thread %s; continuing.", threading.current_thread().name)
             clock.sleep(self.settings.error_pause_s)
 
-    def join(self, *, exclude: Collection[threading.Thread]) -> None:
-        """Wait briefly for the other threads to exit."""
-        deadline_ms = clock.SYSTEM.boot_ms() + self.settings.join_ms
+    def join(self, timeout_ms: int, *, exclude: Collection[threading.Thread]) -> None:
+        """Wait for the other threads to exit."""
+        deadline_ms = clock.SYSTEM.boot_ms() + timeout_ms
         for thread in self._threads:
             if thread not in exclude and thread is not threading.current_thread():
                 thread.join(max(0.0, clock.SYSTEM.seconds_until(deadline_ms)))

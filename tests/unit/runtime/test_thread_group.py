@@ -8,7 +8,7 @@ from tests.support.waiting import until
 def test_thread_of_the_group_does_not_join_itself():
     def join():
         with group.lock:
-            joined.append(group.join(exclude=()))
+            joined.append(group.join(500, exclude=()))
 
     group, joined = ThreadGroup(DEFAULT_SETTINGS), []
     with group.lock:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib import At, Event
+from leaselib import At, Event, StoreError
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._notifications.alerts.ledger import MAX_SENDING_MS, Alert, Ledger
@@ -12,6 +12,7 @@ from leaselib._notifications.alerts.policy import Alerts
 from leaselib._notifications.alerts.texts import Incident
 from leaselib._notifications.late_returns import LateReturn
 from leaselib._notifications.listeners import Listeners
+from leaselib.stores import Finding
 from tests.support.job_records import START
 from tests.support.job_states import M, run
 from tests.support.scripted_records import ALWAYS, ScriptedStore, outage
@@ -265,3 +266,90 @@ def test_late_return_is_not_covered_by_the_later_alert_of_another_instance(scrip
     other.wait(3)
     instance.wait(0)
     assert instance.subjects == other.subjects == ["own has returned late"]
+
+
+@pytest.fixture
+def batches(scripted, monkeypatch):
+    """Return the round trips to the store. No instance is left whose reports would count."""
+    scripted.crash("a")
+    found, send = [], scripted.store.send_batch
+
+    def record(requests, timeout=10):
+        if requests:
+            found.append(requests)
+        return send(requests, timeout)
+
+    monkeypatch.setattr(scripted.store, "send_batch", record)
+    return found
+
+
+@pytest.mark.parametrize("jobs", [1, 30])
+def test_round_trips_for_the_first_alert_do_not_grow_with_the_failures(scripted, instance, batches, jobs):
+    for number in range(jobs):
+        scripted.register(f"job-{number}")
+        scripted.run(f"job-{number}", "failed")
+        instance.emit("failed", f"job-{number}")
+    batches.clear()
+    while not instance.subjects:
+        instance.alerts.step()
+    assert len(batches) <= 13
+    assert len(unsent(scripted)) == min(jobs - 1, MAX_TOPICS)
+
+
+def test_overdue_jobs_of_another_program_are_offered_together(scripted, instance, batches):
+    for number in range(200):
+        scripted.put(f"remind:{number}", At(START))
+    batches.clear()
+    for number in range(200):
+        instance.emit("overdue", f"remind:{number}", handler="remind")
+    instance.wait(0)
+    assert len(batches) <= 6
+    assert (len(unsent(scripted)), instance.subjects) == (1, [])
+
+
+def test_locked_entry_is_no_outage_in_which_both_rivals_send(scripted, instance):
+    key = Instance(scripted).fail_to_send("failed")
+    scripted.store.send_request(PutEntry(EntryKind.ALERTS, f"{key}/rival", "sending"))
+    scripted.sleep(1)
+    scripted.crash("a")
+    scripted.store.fail(PutEntry, StoreError("The entry is locked.", transient=True, locked=True))
+    instance.emit("failed")
+    instance.wait(0)
+    assert instance.subjects == []
+    assert unsent(scripted)[key].since_ms == scripted.wall_ms()
+
+
+def test_instances_that_save_at_the_same_time_keep_the_limit_of_topics(scripted):
+    instances = [Instance(scripted), Instance(scripted)]
+    for prefix, instance in zip("ab", instances, strict=True):
+        ledger = ledger_of(scripted)
+        for key in list(ledger.unsent):  # Neither sees what the other has saved.
+            ledger.delete(key)
+        for number in range(MAX_TOPICS):
+            instance.emit("failed", f"{prefix}-{number}")
+        instance.alerts.step()
+    for instance in instances:
+        instance.wait(0)
+    assert len(instances[0].subjects) == MAX_TOPICS
+    assert instances[1].subjects == ["More jobs have problems (failed)"]
+
+
+def test_unexpected_error_postpones_an_alert(instance, monkeypatch):
+    monkeypatch.setattr("leaselib._notifications.alerts.policy.examine", lambda *_: 1 / 0)
+    instance.emit("failed")
+    with pytest.raises(ZeroDivisionError):
+        instance.wait(0)
+    assert instance.alerts.due_ms() == instance.records.wall_ms() + 60_000
+
+
+def test_nearly_full_store_is_reported_once_for_each_reading_despite_a_failed_channel_and_a_restart(scripted, instance):
+    instance.mail_is_down = True
+    instance.alerts.receive_nearly_full(Finding("note", "memory", "91% are used", "Free some."), "web-1")
+    instance.wait(0)
+    successor = Instance(scripted)
+    successor.alerts.resume()
+    successor.wait(600)
+    successor.alerts.receive_nearly_full(Finding("note", "memory", "96% are used", "Free some."), "web-1")
+    for seconds in (0, 7200):
+        successor.wait(seconds)
+        assert [text[:3] for text in successor.texts] == ["91%", "96%"]

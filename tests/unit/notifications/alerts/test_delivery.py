@@ -1,0 +1,88 @@
+"""The alert thread beside a stuck function or a silent store."""
+
+import threading
+
+import pytest
+
+from leaselib import MemoryStore, StoreError
+from leaselib._notifications.alerts import budget, watchdog
+from tests.support.runtime import WAIT_S, refuse_threads, started
+from tests.support.waiting import until
+
+QUICK_STOP = {"flush_ms": 1, "join_ms": 0}
+
+
+@pytest.fixture
+def release():
+    event = threading.Event()
+    yield event
+    event.set()
+
+
+class SilentStore(MemoryStore):
+    """Keeps the alert thread waiting when it saves an alert, and then fails."""
+
+    def __init__(self, release):
+        super().__init__()
+        self.is_waiting = threading.Event()
+        self._release = release
+
+    def send_batch(self, requests, timeout=10):
+        if "ZeroDivisionError" in str(requests):
+            self.is_waiting.set()
+            self._release.wait(WAIT_S)
+            raise StoreError("The server did not respond.", transient=True)
+        return super().send_batch(requests, timeout)
+
+
+def test_log_names_a_stuck_function_and_the_next_one_waits_its_turn(caplog, monkeypatch, release):
+    monkeypatch.setattr(watchdog, "STUCK_AFTER_S", 0.01)
+    chatted = threading.Event()
+
+    def by_mail(subject, text):
+        release.wait(WAIT_S)
+
+    with started(settings=QUICK_STOP) as app:
+        app.scheduler.on_problem(by_mail)
+        app.scheduler.on_problem(lambda subject, text: chatted.set())
+        app.run(lambda: 1 / 0)
+        until(lambda: "The on_problem function by_mail" in caplog.text)
+        app.scheduler.stop(0)
+        assert [record.levelname for record in caplog.records if "by_mail" in record.message] == ["ERROR", "WARNING"]
+        assert not chatted.is_set()
+        release.set()
+        assert chatted.wait(WAIT_S)
+
+
+def test_alert_leaves_without_a_thread_to_watch_it(monkeypatch):
+    refuse_threads(monkeypatch, "alert-watchdog")
+    mailed = threading.Event()
+    with started() as app:
+        app.scheduler.on_problem(lambda subject, text: mailed.set())
+        app.run(lambda: 1 / 0)
+        assert mailed.wait(WAIT_S)
+
+
+def test_quick_stop_waits_for_an_alert_that_a_silent_store_holds_up(monkeypatch, release):
+    store, subjects = SilentStore(release), []
+    overtime_ms = budget.StoreBudget.overtime_ms
+    monkeypatch.setattr(budget.StoreBudget, "overtime_ms", lambda self: release.set() or overtime_ms(self))
+    with started(store, settings=QUICK_STOP) as app:
+        app.scheduler.on_problem(lambda subject, text: subjects.append(subject))
+        app.run(lambda: 1 / 0)
+        assert store.is_waiting.wait(WAIT_S)
+        app.scheduler.stop(0)
+        assert len(subjects) == 1
+
+
+def test_wait_for_alerts_counts_against_the_time_for_pings(caplog, monkeypatch, release):
+    monkeypatch.setattr(budget, "MIN_STOP_MS", 50)
+    store, timeouts_ms = SilentStore(release), []
+    monkeypatch.setattr("leaselib._runtime.engine.Pings.close", lambda _, timeout_ms: timeouts_ms.append(timeout_ms))
+    with started(store, settings=QUICK_STOP) as app:
+        app.scheduler.on_problem(lambda subject, text: None)
+        app.run(lambda: 1 / 0)
+        assert store.is_waiting.wait(WAIT_S)
+        app.scheduler.stop(0)
+    assert timeouts_ms == [0]
+    assert "Alerts are still waiting for the store" in caplog.text
