@@ -66,7 +66,7 @@ class Team:
 @pytest.fixture
 def start(monkeypatch, caplog):
     caplog.set_level(logging.CRITICAL, "leaselib")
-    monkeypatch.setattr(outbox, "GATHER_MS", 0)
+    monkeypatch.setattr("leaselib._notifications.alerts.outbox.GATHER_MS", 0)
     with ExitStack() as stack:
         yield lambda *arguments, **options: Team(stack, *arguments, **options)
 

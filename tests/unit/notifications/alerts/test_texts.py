@@ -8,7 +8,8 @@ from leaselib import Event
 from leaselib._model.exception_text import capture_failure
 from leaselib._model.missing.texts import NEEDS_NO_RERUN
 from leaselib._model.records import IMPORT_RUNNER
-from leaselib._notifications.alerts.texts import Incident, build_alert
+from leaselib._notifications.alerts.findings import Findings
+from leaselib._notifications.alerts.texts import Incident, build_alert, format_alert
 from tests.support.job_records import START
 from tests.support.job_states import M, run
 
@@ -45,3 +46,17 @@ def test_hang_of_a_job_with_unknown_options_warns_of_another_call():
 
 def test_alert_about_a_lock_says_to_end_the_transaction():
     assert alert_for("store_error", "locked").advice.startswith("End the transaction that holds the lock.")
+
+
+@pytest.mark.parametrize(
+    ("count", "is_delayed", "phrase"),
+    [
+        (10, True, "remains for 'mail:0', "),
+        (11, True, "remains for at least 11 jobs, including 'mail:1', "),
+        (50, False, "has happened to at least 49 jobs, including 'mail:39', "),
+    ],
+)
+def test_alert_counts_the_jobs_that_it_cannot_list(count, is_delayed, phrase):
+    alert = alert_for("failed")._replace(jobs=tuple(f"mail:{number}" for number in range(count)))
+    _, text = format_alert(alert, Findings(alert.jobs), was_delayed=is_delayed, may_be_outdated=is_delayed)
+    assert phrase in text
