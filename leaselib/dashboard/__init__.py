@@ -38,7 +38,8 @@ def dashboard(
 
     Pages refresh once per second, even in a store outage, when each request can take 5 seconds. With more than 1,000
     jobs, the first page does not check each one, and says "No problem found" instead of "All is well". The list of a
-    handler's finished jobs can be 10 seconds old, and examines up to 10,000 jobs.
+    handler's finished jobs can be 10 seconds old, and examines up to 10,000 jobs. So does a search by name among its
+    waiting or failed jobs.
 
     Args:
         store: A store or its URL.
@@ -48,7 +49,7 @@ def dashboard(
             jobs asks for the job `*`, and then for each job. The function is called before each action and to decide
             which forms to show. Without it, the dashboard is read-only.
         details: Whether to show errors, tracebacks, logs, results, checkpoints, progress texts and the arguments of
-            stored jobs.
+            stored jobs. If false, arguments cannot be searched either.
         secret: The key that signs CSRF tokens. All processes must use the same one. By default, a key is generated
             and saved in the store when the first form is shown.
         hosts: The allowed host names, without ports. Defaults to any. Set this to prevent DNS rebinding if no

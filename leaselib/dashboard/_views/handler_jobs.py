@@ -58,10 +58,10 @@ def _explain_search(found: HandlerJobList, *, details: bool) -> str:
         return "Only names were searched, because this dashboard hides arguments."
     if found.scan is None:
         return "Only names were searched. To search for an argument, type its name and value, such as user=42."
-    if found.jobs:
-        return "This result does not refresh. Search again to update it."
-    if found.scan.other_keys:
+    if found.scan.other_keys and not found.jobs:
         return f"No examined job has an argument of that name. They have: {', '.join(found.scan.other_keys)}."
+    if found.jobs or found.incomplete:
+        return "This result does not refresh. Search again to update it."
     return (
         "The job may be under another tab, or its retention may have ended. "
         "A search takes one argument and its whole value, as a job's page shows it."
