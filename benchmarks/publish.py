@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+import bench_finished
 import bench_peers
 import bench_requests
 import bench_rolling
@@ -33,7 +34,11 @@ HERE = Path(__file__).parent
 MIN_ROUNDS = 3
 HEADLINE = r"(?s)One process starts .*?shared\sstore\."
 ALL_PACKAGES = [*(each for name in bench_peers.PEERS for each in LIBRARIES[name].packages), *trials.PACKAGES]
-STANDALONE_PARTS = {"rolling": ("procrastinate",), "requests": bench_requests.PEERS}
+STANDALONE_PARTS = {
+    "rolling": ("procrastinate",),
+    "requests": bench_requests.PEERS,
+    "finished": bench_finished.PACKAGES,
+}
 """The parts that state their own load, with the other libraries that each needs."""
 Servers = Mapping[str, str]
 
@@ -98,6 +103,11 @@ def requests(servers: Servers, options: argparse.Namespace) -> str:
     return f"{bench_requests.requests_tables(servers, options.rounds)}\n\n{setup}"
 
 
+def finished(servers: Servers, options: argparse.Namespace) -> str:
+    setup = describe_setup(servers, *bench_finished.PACKAGES)
+    return f"{bench_finished.finished_table()}\n\n{setup}"
+
+
 def describe_setup(servers: Servers, *packages: str) -> str:
     load = f"The load average before the measurement was {os.getloadavg()[0]:.1f}; an idle machine has 0."
     return textwrap.fill(f"The setup was: {versions(servers, *packages)}. {load}", 130)
@@ -116,6 +126,7 @@ PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
         {kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds
     ),
     "storage": lambda servers, options: storage_table(),
+    "finished": finished,
 }
 
 

@@ -98,7 +98,7 @@ def apscheduler(kind: str, url: str, due: int) -> None:
     scheduler.start()
 
 
-def _huey(kind: str, url: str) -> Any:
+def huey_app(kind: str, url: str) -> Any:
     from huey import RedisHuey, SqliteHuey
 
     return SqliteHuey(filename=url.removeprefix("sqlite:///")) if kind == "sqlite" else RedisHuey(url=url)
@@ -108,7 +108,7 @@ def huey(kind: str, url: str, due: int) -> None:
     """Run a threaded consumer that polls every second instead of every minute. A job counts as due when polled."""
     from huey.consumer import Scheduler
 
-    app = _huey(kind, url)
+    app = huey_app(kind, url)
     polled_at = 0.0
 
     def always(now: datetime) -> bool:
@@ -123,7 +123,7 @@ def huey(kind: str, url: str, due: int) -> None:
     app.create_consumer(workers=WORKERS).run()
 
 
-def _procrastinate(url: str) -> Any:
+def procrastinate_app(url: str) -> Any:
     from procrastinate import App, PsycopgConnector
 
     app = App(connector=PsycopgConnector(conninfo=url))
@@ -135,7 +135,7 @@ def _procrastinate(url: str) -> Any:
 
 def procrastinate(kind: str, url: str, due: int) -> None:
     """Run a worker, which also schedules the periodic tasks."""
-    app = _procrastinate(url)
+    app = procrastinate_app(url)
     for number in range(due):
         task = app.task(name=f"job{number}")(lambda timestamp, number=number: record_run(number, timestamp))
         app.periodic(cron="* * * * * *")(task)
@@ -236,7 +236,7 @@ def huey_backlog(kind: str, url: str, count: int) -> None:
     """Create jobs with `schedule`. Huey cannot create several at once."""
     from huey.consumer import Scheduler
 
-    app = _huey(kind, url)
+    app = huey_app(kind, url)
     task = app.task(name="run")(record_run)
     polls: collections.deque[float] = collections.deque()
 
@@ -252,7 +252,7 @@ def huey_backlog(kind: str, url: str, count: int) -> None:
 
 def procrastinate_backlog(kind: str, url: str, count: int) -> None:
     """Create jobs with `defer` and `batch_defer`."""
-    app = _procrastinate(url)
+    app = procrastinate_app(url)
     task = app.task(name="run")(record_run)
     app.periodic(cron="* * * * * *")(app.task(name="scheduled")(lambda timestamp: record_run(SCHEDULED_JOB, timestamp)))
     with app.open():
@@ -307,7 +307,7 @@ def apscheduler_idle(kind: str, url: str, count: int) -> None:
 def huey_idle(kind: str, url: str, count: int) -> None:
     from huey import crontab
 
-    app = _huey(kind, url)
+    app = huey_app(kind, url)
     for number, cron in enumerate(_idle_crons(count)):
         app.periodic_task(crontab(*cron.split()), name=f"job{number}")(lambda number=number: record_run(number))
     app.create_consumer().run()
@@ -325,13 +325,13 @@ def leaselib_worker(kind: str, url: str, count: int) -> None:
 
 
 def huey_worker(kind: str, url: str, count: int) -> None:
-    app = _huey(kind, url)
+    app = huey_app(kind, url)
     app.task(name="run")(record_run)
     app.create_consumer(workers=WORKERS).run()
 
 
 def procrastinate_worker(kind: str, url: str, count: int) -> None:
-    app = _procrastinate(url)
+    app = procrastinate_app(url)
     app.task(name="run")(record_run)
     app.run_worker(concurrency=WORKERS)
 
@@ -364,7 +364,7 @@ def leaselib_client(url: str, *, is_instance: bool = False) -> Client:
 
 
 def huey_client(url: str) -> Client:
-    app = _huey("redis", url)
+    app = huey_app("redis", url)
     task = app.task(name="run")(record_run)
     return Client(
         lambda job, delay_s: (task.schedule((job,), delay=delay_s) if delay_s else task(job)).id,
@@ -373,7 +373,7 @@ def huey_client(url: str) -> Client:
 
 
 def procrastinate_client(url: str) -> Client:
-    app = _procrastinate(url)
+    app = procrastinate_app(url)
     task = app.task(name="run")(record_run)
     app.open()
     return Client(
