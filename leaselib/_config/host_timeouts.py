@@ -13,7 +13,7 @@ APACHE_STOP_TIMEOUT_S = 2
 
 
 def default_stop_timeout_s() -> int:
-    """Return the host's own timeout, or else `DEFAULT_STOP_TIMEOUT_S` itself, which a thread command may extend."""
+    """Return the host's own timeout, or else `DEFAULT_STOP_TIMEOUT_S` itself, which a worker command may extend."""
     if is_reloader_child():
         return RELOAD_STOP_TIMEOUT_S
     if is_mod_wsgi():

@@ -2,7 +2,7 @@
 
 | digits | content | purpose |
 | --- | --- | --- |
-| 8 | a serial number | Jobs with the same time start in the order of their names, and so in that of the calls. |
+| 8 | a serial number | A handler's jobs with the same time are found in the order of their names. |
 | 18 | random | The name is unique, and cannot be guessed. |
 | 6 | a checksum | A user's own name, such as `receipt:` with an order's UUID, does not pass for a generated one. |
 

@@ -12,14 +12,17 @@ from typing import Any, Generic, TypeVar
 from leaselib._hosts.internals import best_effort
 
 T = TypeVar("T")
+Handle = Callable[[list[T], int], None]
+"""Takes adjacent items, and the number of the transaction's callbacks that precede them."""
 
 
-def on_commit(connection: Any, item: T, handle: Callable[[list[T]], None], *, key: object) -> None:
+def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> None:
     """Handle an item after the commit. Items with one `key` can share a call, unless a callback lies between them."""
     member = _Member(item, handle, key)
     connection.on_commit(member.after_commit)
     with best_effort("Django", "store the jobs of a transaction in batches"):
-        if len(connection.run_on_commit) < 2:
+        member.position = len(connection.run_on_commit) - 1
+        if member.position < 1:
             return
         (earlier_savepoints, earlier_callback, *_), (savepoints, callback, *_) = connection.run_on_commit[-2:]
         earlier = getattr(earlier_callback, "__self__", None)
@@ -32,11 +35,13 @@ class _Member(Generic[T]):
     """One item in a chain of adjacent callbacks.
 
     Attributes:
+        position: Its index in Django's list.
         savepoints: The savepoints whose rollback discards it. None stands for a block that has no savepoint.
     """
 
-    def __init__(self, item: T, handle: Callable[[list[T]], None], key: object) -> None:
+    def __init__(self, item: T, handle: Handle[T], key: object) -> None:
         self.key = key
+        self.position = 0
         self.savepoints: set[str | None] = set()
         self.next: _Member[T] | None = None
         self._item = item
@@ -48,7 +53,7 @@ class _Member(Generic[T]):
         if self._is_done:
             return
         members = [member for member in self._certainly_committed() if not member._is_done]
-        self._handle([member._item for member in members])
+        self._handle([member._item for member in members], self.position)
         for member in members:
             member._is_done = True
 

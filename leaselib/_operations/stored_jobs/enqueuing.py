@@ -58,7 +58,7 @@ class NewOneOff(Put):
 
 @cache
 def _serial_numbers(_process_id: int) -> Iterator[int]:
-    """Return a process's counter. It begins at random, so that the shortened names of forked threads differ."""
+    """Return a process's counter. It begins at random, so that the shortened names of forked workers differ."""
     return itertools.count(round(randomness.SYSTEM.uniform(0, 2**31)))
 
 

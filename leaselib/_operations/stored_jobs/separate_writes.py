@@ -20,8 +20,9 @@ from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 
 BATCH_SIZE = 100
-MAX_UNBATCHED_JOBS = 10
-"""So few jobs are written one by one, so that a failure leaves only one of them in doubt."""
+UNBATCHED_CALLBACKS = 10
+"""The jobs among a commit's first callbacks are written one by one. If a small commit fails, no job after the error's
+`job` has then been sent, which programs for release 1.1 rely on."""
 _RETRY_INTERVAL_MS = 100
 
 _log = get_logger("leaselib.scheduler")
@@ -39,15 +40,15 @@ class _Progress:
     """How many of a commit's adjacent jobs the store has confirmed."""
 
     jobs: Sequence[CommittedJob]
+    earlier_callbacks: int
     stored: int = 0
 
     def next_batch(self) -> Sequence[CommittedJob]:
-        # If the store has stalled before the commit, only the first job is then in doubt.
-        goes_alone = self.stored == 0 or len(self.jobs) <= MAX_UNBATCHED_JOBS
+        goes_alone = self.earlier_callbacks + self.stored < UNBATCHED_CALLBACKS
         return self.jobs[self.stored : self.stored + (1 if goes_alone else BATCH_SIZE)]
 
     def describe_rest(self) -> str:
-        """Name every job that may have been sent, and say what to do. The text is empty if all are stored."""
+        """Name the next jobs, which include all that may have been sent. The text is empty if all are stored."""
         stored = self.stored  # The writing thread may go on meanwhile.
         named = [job.put for job in self.jobs[stored : stored + BATCH_SIZE]]
         if not named:
@@ -75,10 +76,10 @@ def write_now(store: Storage, put: Put, timeout: float) -> None:
         raise _with_advice(error, put, _describe_doubt(put)) from error
 
 
-def write_after_commit(store: Storage, jobs: Sequence[CommittedJob], timeout: float) -> None:
+def write_after_commit(store: Storage, jobs: Sequence[CommittedJob], earlier_callbacks: int, timeout: float) -> None:
     """Store the jobs of a committed transaction, in order."""
     thread = threading.current_thread()
-    progress = _in_progress[thread] = _Progress(jobs)
+    progress = _in_progress[thread] = _Progress(jobs, earlier_callbacks)
     try:
         while batch := progress.next_batch():
             _write_with_retries(store, [job.put for job in batch], timeout)

@@ -96,8 +96,18 @@ def test_import_takes_few_round_trips(scheduler, savepoint):
         for row in range(500):
             with transaction.atomic(savepoint=savepoint):
                 enqueue_rows(scheduler, [row])
-    assert send.call_count < 30
+    assert send.call_count < 50
     assert stored_rows(scheduler) == list(range(500))
+
+
+def test_jobs_between_the_sites_callbacks_share_a_batch(scheduler):
+    counting = mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch)
+    with counting as send, transaction.atomic():
+        for first in range(0, 200, 10):
+            enqueue_rows(scheduler, range(first, first + 10))
+            transaction.on_commit(lambda: None)
+    assert send.call_count < 100
+    assert stored_rows(scheduler) == list(range(200))
 
 
 def test_jobs_start_in_the_order_of_the_calls(scheduler):
@@ -138,14 +148,14 @@ def test_captured_callbacks_store_only_their_own_jobs(scheduler):
 
 def test_lost_reply_to_a_batch_stores_each_job_once(scheduler):
     hang_up = mock.Mock(side_effect=StoreError("It hung up.", transient=True))
-    with after_writes(scheduler, 2, hang_up), transaction.atomic():
+    with after_writes(scheduler, 11, hang_up), transaction.atomic():
         enqueue_rows(scheduler, range(250))
     assert hang_up.called
     assert stored_rows(scheduler) == list(range(250))
 
 
 @pytest.mark.parametrize("error", [StoreError("It is full."), SystemExit(1), KeyboardInterrupt()], ids=repr)
-@pytest.mark.parametrize(("count", "writes"), [(3, 1), (3, 3), (250, 1), (250, 3)])
+@pytest.mark.parametrize(("count", "writes"), [(3, 1), (3, 3), (250, 1), (250, 12)])
 def test_advice_after_a_failure_stores_each_job_once(scheduler, caplog, error, count, writes):
     failing = after_writes(scheduler, writes, mock.Mock(side_effect=error))
     with failing, pytest.raises(type(error)) as raised, transaction.atomic():
@@ -168,11 +178,11 @@ def test_stop_names_the_jobs_of_a_handler_that_it_cuts_off(scheduler, caplog):
             names.extend(enqueue_rows(scheduler, range(30)))
         meeting.wait()
 
-    with after_writes(scheduler, 2, lambda: (meeting.wait(), meeting.wait())), scheduler:
+    with after_writes(scheduler, 11, lambda: (meeting.wait(), meeting.wait())), scheduler:
         scheduler.enqueue(newsletter)
         meeting.wait()  # The batch has no reply yet.
         scheduler.stop(0)
         meeting.wait()
         meeting.wait()  # The handler has ended.
-    assert [name for name in names if name in caplog.text] == names[1:]
+    assert [name for name in names if name in caplog.text] == names[10:]
     assert stored_rows(scheduler) == list(range(30))

@@ -494,9 +494,9 @@ scheduler.on("success", ended.put)
 scheduler.handler("welcome")(lambda: probe.record("finished"))
 
 with mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch) as send, transaction.atomic():
-    names = [scheduler.enqueue(handler) for handler in ["digest"] * 19 + ["welcome"]]
+    names = [scheduler.enqueue(handler) for handler in ["digest"] * 49 + ["welcome"]]
 assert all(map(scheduler.view, names))
-if send.call_count < 20:
+if send.call_count < 50:
     probe.record("held")
 with scheduler:
     ended.get(timeout=40)
