@@ -18,10 +18,14 @@ WHEN_TO_CANCEL = (
 )
 
 
-def advise_restart(instances: Iterable[str]) -> str:
-    """Return the steps that get the work of hung calls done."""
+def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
+    """Return the steps that get the work of hung calls done.
+
+    A view of the current state names the repair's command only when there is something to repair. An alert cannot wait.
+    """
+    repair = f"use {suggest_command('rerun --missing')}" if names_command else "start a repair"
     names = ", ".join(sorted(set(instances)))
-    outlook = f"{AFTER_RESTART} If work is then listed as failed or lost, use {suggest_command('rerun --missing')}."
+    outlook = f"{AFTER_RESTART} If work is then listed as failed or lost, {repair}."
     if not commands_reach_store():
         outlook = "Its store is in memory, so a restart discards all unfinished work."
     return f"Fix the cause, then restart {names}. {outlook} {WHEN_TO_CANCEL}"

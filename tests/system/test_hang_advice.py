@@ -79,5 +79,5 @@ def test_restart_and_repair_send_each_mail_once(cluster_url, tmp_path, capsys, m
             failed = [job for job in overview(store) if job.failed]
             assert len(failed) == (HUNG if max_attempts == 1 else 0)
             if failed:
-                command(*shlex.split(re.search(r"`leaselib (rerun [^`]+)`", status)[1]))
+                command(*shlex.split(re.search(r"`leaselib (rerun [^`]+)`", command("status"))[1]))
     assert sorted(map(int, (tmp_path / "outbox").read_text().split())) == list(range(TOTAL))

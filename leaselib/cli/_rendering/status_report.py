@@ -70,7 +70,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "jobs": _format_job_counts(snapshot, fleet),
     }
     if instances := instances_to_restart(fleet):
-        fields["restart"] = f"needed to end the hung calls. {advise_restart(instances)}"
+        fields["restart"] = f"needed to end the hung calls. {advise_restart(instances, names_command=False)}"
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
         advice = f"Fix the cause, then use {suggest_command('rerun --missing')}."

@@ -139,7 +139,9 @@ def test_follow_ends_with_the_numbers_done_and_failed(cli, db):
     with Scheduler(db.url, poll_interval=0.05) as scheduler:
         scheduler.handler("sync")(lambda ctx: 1 / (ctx.slot != first))
         result = cli("rerun", db.url, "--lost", "--follow")
-    assert (result.code, result.out) == (1, "Reruns: 2 done, 1 failed. The failed slots stay listed as lost.\n")
+    error, _, totals = result.out.splitlines()
+    assert error == "Job sync failed during the repair: ZeroDivisionError: division by zero"
+    assert (result.code, totals) == (1, "Reruns: 2 done, 1 failed. The failed slots stay listed as lost.")
     assert "success" in cli("runs", db.url, "sync", format_iso(first + HOUR)).out
     assert "Queued 1 rerun" in cli("rerun", db.url, "sync", "--all-failures").out
     assert "--follow needs --lost" in cli("rerun", db.url, "--failed", "--follow").err
