@@ -57,7 +57,7 @@ class Deletion:
         # "keep" would hold the runs for a long `catch_up`. As at the end of a retention, late claims need no such
         # guard: they carry the version that is deleted here.
         unchanged = state.facts.expected("due", "paused", "schedule")
-        return Change(change.changes | {"keep": 0}, change.expected | unchanged)
+        return Change({**change.changes, "keep": 0}, change.expected | unchanged)
 
     def write(self, plans: dict[str, Plan]) -> dict[str, Result]:
         """Apply plans that call `plan`, and log a warning for each deleted job that had missing work."""
