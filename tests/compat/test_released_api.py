@@ -23,9 +23,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.system]
 # A release may change constants and private base classes. runtime_api.py lists the public bases.
 ALLOWED_KINDS = (griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE, griffe.BreakageKind.CLASS_REMOVED_BASE)
 DOCUMENTED_IN_PRIVATE_MODULES = [item.path for page in PAGES for item in page.items if "._" in item.path]
-NOT_EXPORTED_BY_PREVIOUS_RELEASE = [
-    f"leaselib._monitoring.views.{name}" for name in ("JobDefinition", "LostSlotsView", "ProgressView")
-]
 
 # For each expected report: a file of the previous release, a pattern in it, and the replacement.
 DELIBERATE_BREAKS = {
@@ -67,7 +64,7 @@ def find_breaking_changes(old_folder, new_folder):
     for module in old["stores.protocol.rules"].final_target.modules.values():
         module.public = False  # Only what this package exports is public, but griffe includes all submodules.
     changes = list(griffe.find_breaking_changes(old, new))
-    for path in (*DOCUMENTED_IN_PRIVATE_MODULES, *NOT_EXPORTED_BY_PREVIOUS_RELEASE):
+    for path in DOCUMENTED_IN_PRIVATE_MODULES:
         with contextlib.suppress(KeyError):  # The class is new.
             changes += griffe.find_breaking_changes(old.modules_collection[path], new.modules_collection[path])
     reports = {f"{change.obj.path}: {change.kind.value}" for change in changes if change.kind not in ALLOWED_KINDS}
