@@ -84,7 +84,8 @@ def test_failures_points_to_the_failed_slots_of_a_stored_job_that_has_recovered(
         db.store.put_job("digest", "mail", Every(seconds=10))
     for status in ("failed", "success"):
         run(db.store, "digest", status)
-    assert "1 failed slot still needs a rerun" in cli(*suggested("status", cli("failures", db.url).out)).out
+    plan = cli(*suggested("rerun", cli("failures", db.url).out), "--json").json()["plan"]
+    assert [row["calls"] for row in plan] == [1]
 
 
 def test_cancel_says_how_to_repeat_the_run_that_a_repair_leaves_out(cli, db):
