@@ -176,16 +176,16 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
     assert sorted(started) == sorted([*created, "left-waiting"])
 
 
-def test_each_version_reads_the_handler_limits_that_the_other_reports(deployment):
+def test_each_version_reads_the_handler_options_that_the_other_reports(deployment):
     def start(root, own, other):
         command = [sys.executable, "-c", HANDLER_OPTIONS_PROGRAM, deployment.cluster.url, own, other]
         return subprocess.Popen(command, cwd=root, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    limits = {"max_late_ms": 600_000, "max_runtime_ms": 9_000}
+    options = {"lease_ms": 60_000, "max_late_ms": 600_000, "max_runtime_ms": 9_000, "overlap": "allow"}
     with start(deployment.old_root, "old", "new") as old, start(PROJECT_ROOT, "new", "old") as new:
         try:
-            assert json.loads(old.stdout.readline()) == limits
-            assert json.loads(new.stdout.readline()).items() >= limits.items()
+            assert json.loads(old.stdout.readline()) == options
+            assert json.loads(new.stdout.readline()) == options
         finally:
             old.kill()
             new.kill()

@@ -72,6 +72,13 @@ def test_job_is_stored_at_once_outside_a_transaction_without_connecting(schedule
     assert connection.connection is None
 
 
+def test_job_gets_the_retention_of_its_handler(scheduler):
+    scheduler.handler("welcome", retention="1h")(lambda: None)
+    with transaction.atomic():
+        names = [scheduler.enqueue("welcome"), scheduler.enqueue("welcome", retention=60)]
+    assert [scheduler.get_job(name).retention for name in names] == [3600, 60]
+
+
 def test_job_appears_at_the_outermost_commit_with_the_arguments_of_the_call(scheduler):
     users = [1]
     with transaction.atomic():
