@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from itertools import islice
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from leaselib._model.entries import EntryKind, handler_pauses
+from leaselib._model.fleet import Fleet
 from leaselib._model.records import JobState
-from leaselib._model.requests import FindJobs
+from leaselib._model.requests import FindJobs, ListEntries, Ping, Request
 from leaselib._model.time_limits import REQUEST_TIMEOUT_S
 from leaselib._model.views import Run
-from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.overview import read_views
 from leaselib._monitoring.views import JobView
 from leaselib._notifications.alerts.ledger import MAX_JOBS, Alert
 from leaselib._operations.storage import walk_index
+from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
@@ -52,12 +55,12 @@ def examine(store: Store, alert: Alert) -> Findings:
 
 
 def _examine_jobs(store: Store, alert: Alert, jobs: list[str]) -> Findings:
-    fleet = read_fleet(store, None, REQUEST_TIMEOUT_S)
+    fleet, now = _read_fleet_and_time(store)
     hung = {job for job, _ in fleet.hung_calls()}
     affected = []
     needs_rerun = False
     hung_instances: set[str] = set()
-    for view in read_views(store, jobs, fleet, None, REQUEST_TIMEOUT_S, with_failed_slots=True):
+    for view in read_views(store, jobs, fleet, now, REQUEST_TIMEOUT_S, with_failed_slots=True):
         if view.error:  # Nothing is known about a job that cannot be read.
             affected.append(view)
             needs_rerun = True
@@ -73,6 +76,14 @@ def _examine_jobs(store: Store, alert: Alert, jobs: list[str]) -> Findings:
         hung_instances=tuple(sorted(hung_instances)),
         other_failure=_read_other_failure(store, alert, affected) if alert.kind == "failed" else None,
     )
+
+
+def _read_fleet_and_time(store: Store) -> tuple[Fleet, datetime]:
+    """Read both in one round trip, because the other alerts are waiting."""
+    requests: list[Request[Any]] = [ListEntries(EntryKind.INSTANCES), ListEntries(EntryKind.HANDLER_PAUSES), Ping()]
+    reports, pauses, pong = store.send_requests(requests, REQUEST_TIMEOUT_S)
+    instances = store._build_instances(reports, to_ms(pong.now), REQUEST_TIMEOUT_S)
+    return Fleet(instances, handler_pauses(pauses)), pong.now
 
 
 def _read_other_failure(store: Store, alert: Alert, affected: list[JobView]) -> Run | None:

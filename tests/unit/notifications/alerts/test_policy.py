@@ -292,7 +292,7 @@ def test_round_trips_for_the_first_alert_do_not_grow_with_the_failures(scripted,
     batches.clear()
     while not instance.subjects:
         instance.alerts.step()
-    assert len(batches) <= 13
+    assert len(batches) <= 10
     assert len(unsent(scripted)) == min(jobs - 1, MAX_TOPICS)
 
 
