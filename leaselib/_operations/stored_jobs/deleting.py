@@ -56,7 +56,7 @@ class Deletion:
             return None
         # "keep" would hold the runs for a long `catch_up`. As at the end of a retention, late claims need no such
         # guard: they carry the version that is deleted here.
-        unchanged = state.facts.expected("due", "paused", "schedule")
+        unchanged = state.facts.expected("paused")
         return Change({**change.changes, "keep": 0}, change.expected | unchanged)
 
     def write(self, plans: dict[str, Plan]) -> dict[str, Result]:

@@ -72,7 +72,7 @@ SNAPSHOTS = {
     "rerun --failed": {"": "matched jobs queued skipped errors"},
     "dismiss sync": {"": "job dismissed"},
     "dismiss --all": {"": "jobs errors"},
-    "delete --prefix to --yes": {"": "matched deleted"},
+    "delete --prefix to --yes": {"": "matched waiting deleted"},
     "purge sync": {"": "job removed unfinished"},
     "check": {"": "store namespace troubles findings", "findings": "level what found advice"},
 }
