@@ -1,7 +1,8 @@
-"""The lock that each fork of this process takes. `_process.fork` has the hooks that take and reset it."""
+"""The lock that each fork of this process takes. `_process.fork` begins that with the first store or scheduler."""
 
 from __future__ import annotations
 
+import os
 import threading
 
 _lock = threading.RLock()
@@ -19,3 +20,7 @@ def reset_fork_lock() -> None:
     """Replace the lock in a forked child, which inherits it in the locked state."""
     global _lock  # noqa: PLW0603
     _lock = threading.RLock()
+
+
+if hasattr(os, "register_at_fork"):  # A lazy import can hold the lock before `_process.fork` has installed its hooks.
+    os.register_at_fork(after_in_child=reset_fork_lock)
