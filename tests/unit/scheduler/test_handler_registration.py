@@ -152,6 +152,14 @@ def test_annotation_that_may_mean_the_context_does_not_warn(site, caplog, annota
     assert not caplog.messages
 
 
+def test_decorator_that_converts_the_context_does_not_warn(site, caplog):
+    jobs, scheduler = site
+    send = annotated(dict)
+    converting = functools.wraps(send)(lambda context, **kwargs: send(context={"job": context.job}, **kwargs))
+    scheduler.enqueue(jobs.handler(converting))
+    assert not caplog.messages
+
+
 def test_simulation_takes_functions_in_place_of_names(site):
     jobs, scheduler = site
     jobs.handler("renamed")(mail)
