@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+import bench_commit
 import bench_finished
 import bench_peers
 import bench_requests
@@ -37,6 +38,7 @@ ALL_PACKAGES = [*(each for name in bench_peers.PEERS for each in LIBRARIES[name]
 STANDALONE_PARTS = {
     "rolling": ("procrastinate",),
     "requests": bench_requests.PEERS,
+    "commit": bench_commit.PACKAGES,
     "finished": bench_finished.PACKAGES,
 }
 """The parts that state their own load, with the other libraries that each needs."""
@@ -103,6 +105,12 @@ def requests(servers: Servers, options: argparse.Namespace) -> str:
     return f"{bench_requests.requests_tables(servers, options.rounds)}\n\n{setup}"
 
 
+def commit(servers: Servers, options: argparse.Namespace) -> str:
+    servers = {kind: servers[kind] for kind in bench_commit.KINDS}
+    setup = describe_setup(servers, *bench_commit.PACKAGES)
+    return f"{bench_commit.commit_table(servers, options.rounds)}\n\n{setup}"
+
+
 def finished(servers: Servers, options: argparse.Namespace) -> str:
     setup = describe_setup(servers, *bench_finished.PACKAGES)
     return f"{bench_finished.finished_table()}\n\n{setup}"
@@ -122,6 +130,7 @@ PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
         bench_peers.compare_one_offs(servers, bench_peers.PEERS, options.rounds)
     ),
     "requests": requests,
+    "commit": commit,
     "instances": lambda servers, options: scaling_table(
         {kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds
     ),
