@@ -6,7 +6,9 @@
 | 18 | random | The name is unique, and cannot be guessed. |
 | 6 | a checksum | A user's own name, such as `receipt:` with an order's UUID, does not pass for a generated one. |
 
-In release 1.1, all 32 digits were random.
+In release 1.1, all 32 digits were random. A site that upgrades because its store is full must be able to delete those
+jobs, so `split` goes by a name's form. That is enough for display. A deletion asks `was_enqueued`, which also requires
+the checksum unless an earlier release has written the job.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from leaselib._util.validation import MAX_NAME_LENGTH
 _SERIAL_DIGITS, _RANDOM_DIGITS, _CHECKSUM_DIGITS = 8, 18, 6
 _MAX_PREFIX_LENGTH = MAX_NAME_LENGTH - len(":") - _SERIAL_DIGITS - _RANDOM_DIGITS - _CHECKSUM_DIGITS
 _TOKEN = re.compile("[0-9a-f]{32}")
-_RANDOM_UUID = re.compile(".{12}4.{3}[89ab].{15}")
+_UUID = re.compile(".{12}[1457].{3}[89ab].{15}")  # The versions in common use.
 
 
 def build(handler: str, serial: int, random_token: str) -> str:
@@ -35,7 +37,7 @@ def split(name: str) -> tuple[str, str] | None:
     prefix, _, token = name.rpartition(":")
     if not prefix or not _TOKEN.fullmatch(token):
         return None
-    is_users_uuid = _RANDOM_UUID.fullmatch(token) and not _has_checksum(name)
+    is_users_uuid = _UUID.fullmatch(token) and not _has_checksum(name)
     return None if is_users_uuid else (prefix, token)
 
 

@@ -32,7 +32,7 @@ def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> s
 
 
 def hung_jobs_of(instance: Instance) -> list[str]:
-    """Return the jobs that have a hung call on a running instance. Earlier releases name only those with three."""
+    """Return the jobs with a hung call on a running instance. Earlier releases name a job from its third such call."""
     if not instance.alive or instance.report is None:
         return []
     return sorted({job for job, _ in instance.report.hung_calls}) or list(instance.hung)

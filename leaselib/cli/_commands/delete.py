@@ -74,7 +74,7 @@ def _delete_many(args: argparse.Namespace, selection: Selection) -> ExitCode:
             else:
                 print_text(describe_no_match(selection, "stored jobs"))
                 if args.finished:
-                    print_text("--finished keeps the jobs from put_job. Each stays until its retention ends.")
+                    print_text("--finished keeps any job that may be from put_job, until its retention ends.")
             return ExitCode.SUCCESS
         if not args.yes and not confirm(f"Delete {covered}?"):
             print_error("Nothing was deleted. Pass --yes to delete without being asked.")

@@ -54,7 +54,8 @@ def test_users_name_of_the_same_form_does_not_count_as_enqueued():
     [
         (f"mail:{'5e' * 16}", True),
         (f"receipt:{'5e' * 16}", False),
-        (f"mail:{uuid.UUID(int=7, version=4).hex}", False),
+        *((f"mail:{uuid.UUID(int=7, version=version).hex}", False) for version in (1, 4, 5)),
+        ("mail:019b73501c2a7d3e8f00112233445566", False),
         ("mail:7", False),
     ],
 )

@@ -65,6 +65,7 @@ def test_job_that_is_changed_during_its_deletion_is_kept(store, change):
 
     assert bulk(store).preview_deletion(selection).matched == 1
     assert delete(store, replace(selection, where=select_after_a_rival)) == 0
+    assert bulk(store).preview_deletion(Selection()).waiting == (change != "paused")
 
 
 @pytest.mark.parametrize("error", [ConnectionError, ValueError], ids=["later try", "rerun"])
