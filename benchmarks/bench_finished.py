@@ -167,6 +167,7 @@ def measure_searches(store: Store, count: int) -> Searches:
         while slot < ended_s:
             slot, started_s = starts.get(timeout=TIMEOUT_S)
             delays_s.append(started_s - slot)
+    store.pause(f"tick-{count}")  # It would be reported as overdue while the store grows.
     return Searches(times_s, baseline_s, are_complete, slot - first_slot - len(delays_s), max(delays_s))
 
 
@@ -183,6 +184,7 @@ def finished_table(kinds: Iterable[str] = PEERS, sizes: Sequence[int] = SIZES) -
             storage = [number(own_bytes), f"{peer}: {number(peer_bytes[count])}"]
             speed = [search_s, search_s / found.baseline_s, found.lost_slots, found.longest_delay_s * 1000]
             rows.append([STORES[kind], f"{count:,}", *storage, *map(number, speed)])
+            print(*rows[-1], sep=" | ", file=sys.stderr)
             if max(found.times_s) >= MAX_SEARCH_S or not found.are_complete or found.lost_slots:
                 misses.append(f"{count:,} jobs on {STORES[kind]}")
     table = markdown_table(HEADS, rows)
