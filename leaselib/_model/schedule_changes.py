@@ -107,9 +107,10 @@ def _shared_period(old: Schedule, old_ms: int, new: Schedule, new_ms: int) -> tu
     period = _Period.around(old_ms, unit, old.tz)
     if period != _Period.around(new_ms, unit, new.tz):
         return None
-    # 01:00 and 23:00 of one date belong to different nights, so neither slot stands for the other.
+    # 01:00 and 23:00 of one date belong to different nights, so neither slot stands for the other. A monthly job
+    # usually takes its month from the slot, so for it, the calendar decides.
     apart = timedelta(milliseconds=abs(old_ms - new_ms))
-    if apart >= period.following - period.first - _NIGHT:
+    if unit != "month" and apart >= period.following - period.first - _NIGHT:
         return None
     # 23:00 in London is 08:00 of the next day in Tokyo. Writing a time in another zone must not count as moving it.
     for zone in (old.tz, new.tz):
