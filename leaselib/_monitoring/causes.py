@@ -41,8 +41,11 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     load = f"The instances with {subject} last reported using {busy} of their {total} threads."
     if busy >= total:
         return Cause(f"It is waiting for a thread. {load} Raise max_workers or add instances.", waits_for_worker=True)
-    if busy and job.handler is not None:  # Instances do not report a handler's limit on threads.
-        advice = "If the handler sets its own max_workers, check that. Otherwise, they may be slow to reach the store."
+    if busy and job.handler is not None:
+        advice = (
+            "If the handler sets its own max_workers, check whether its calls are slow or failing before you raise "
+            "that. Otherwise, the instances may be slow to reach the store."
+        )
         return Cause(f"No instance started this run. {load} {advice}", waits_for_worker=True)
     return Cause(
         f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "

@@ -26,7 +26,7 @@ class Pending:
 
     Attributes:
         due_ms: When to consider it next, on the instance's clock.
-        is_delayed: Whether it was held back, failed or came from another instance. Its problem may have ended.
+        is_delayed: Whether it was held back, failed, or was left by or to another instance. Its problem may have ended.
         is_saved: Whether the store has it, with all its jobs and losses.
         failures: How often the function has raised.
     """

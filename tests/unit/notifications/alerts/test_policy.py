@@ -1,5 +1,7 @@
 """One instance's alerts beside unusual entries, rivals and failures, on virtual time."""
 
+from unittest import mock
+
 import pytest
 
 from leaselib import At, Event, StoreError
@@ -79,6 +81,20 @@ def ledger_of(records):
     ledger = Ledger(records.store, records.wall_ms, records.wall_ms())
     ledger.refresh()
     return ledger
+
+
+@pytest.mark.parametrize("name", ["interrupted", "blocked", "overdue"])
+def test_burst_of_events_costs_few_round_trips_before_the_first_alert(instance, name):
+    store = instance.records.store
+    with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
+        for number in range(200):
+            instance.emit(name, f"job-{number}", "max_attempts")
+        instance.emit("failed")
+        while not instance.subjects:
+            instance.alerts.step()
+    assert 0 < send.call_count < 25
+    instance.wait(0)
+    assert len(instance.subjects) == 1 + MAX_TOPICS + 1
 
 
 def test_reservation_holds_only_its_own_alert_and_only_for_a_while(scripted):
