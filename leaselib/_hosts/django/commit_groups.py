@@ -13,7 +13,7 @@ from leaselib._hosts.internals import best_effort
 
 T = TypeVar("T")
 Handle = Callable[[list[T], int], None]
-"""Takes adjacent items, and the number of the transaction's callbacks that precede them."""
+"""Takes adjacent items, and the number of the transaction's items that precede them."""
 
 
 def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> None:
@@ -21,21 +21,31 @@ def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> No
     member = _Member(item, handle, key)
     connection.on_commit(member.after_commit)
     with best_effort("Django", "store the jobs of a transaction in batches"):
-        member.position = len(connection.run_on_commit) - 1
-        if member.position < 1:
+        _link(member, connection.run_on_commit)
+
+
+def _link(member: _Member[T], entries: list[Any]) -> None:
+    """Number a new member, and link it to the previous one if they are the last two entries of Django's list."""
+    is_listed = False  # A test may have replaced `on_commit`.
+    for distance, (savepoints, callback, *_) in enumerate(reversed(entries)):
+        owner = getattr(callback, "__self__", None)
+        if owner is member:
+            is_listed = True
+            member.savepoints = set(savepoints)
+        elif not is_listed:
             return
-        (earlier_savepoints, earlier_callback, *_), (savepoints, callback, *_) = connection.run_on_commit[-2:]
-        earlier = getattr(earlier_callback, "__self__", None)
-        if callback == member.after_commit and isinstance(earlier, _Member) and earlier.key is key:
-            earlier.savepoints, member.savepoints = set(earlier_savepoints), set(savepoints)
-            earlier.next = member  # This also unlinks the members that have been rolled back.
+        elif isinstance(owner, _Member):
+            member.position = owner.position + 1
+            if distance == 1 and owner.key is member.key:
+                owner.next = member  # This also unlinks the members that have been rolled back.
+            return
 
 
 class _Member(Generic[T]):
     """One item in a chain of adjacent callbacks.
 
     Attributes:
-        position: Its index in Django's list.
+        position: How many members precede it in Django's list.
         savepoints: The savepoints whose rollback discards it. None stands for a block that has no savepoint.
     """
 

@@ -20,9 +20,9 @@ from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 
 BATCH_SIZE = 100
-UNBATCHED_CALLBACKS = 10
-"""The jobs among a commit's first callbacks are written one by one. If a small commit fails, no job after the error's
-`job` has then been sent, which programs for release 1.1 rely on."""
+UNBATCHED_JOBS = 10
+"""A commit's first jobs are written one by one. If a small commit fails, no job after the error's `job` has then been
+sent, which programs for release 1.1 rely on."""
 _RETRY_INTERVAL_MS = 100
 
 _log = get_logger("leaselib.scheduler")
@@ -40,11 +40,11 @@ class _Progress:
     """How many of a commit's adjacent jobs the store has confirmed."""
 
     jobs: Sequence[CommittedJob]
-    earlier_callbacks: int
+    earlier_jobs: int
     stored: int = 0
 
     def next_batch(self) -> Sequence[CommittedJob]:
-        goes_alone = self.earlier_callbacks + self.stored < UNBATCHED_CALLBACKS
+        goes_alone = self.earlier_jobs + self.stored < UNBATCHED_JOBS
         return self.jobs[self.stored : self.stored + (1 if goes_alone else BATCH_SIZE)]
 
     def describe_rest(self) -> str:
@@ -76,10 +76,10 @@ def write_now(store: Storage, put: Put, timeout: float) -> None:
         raise _with_advice(error, put, _describe_doubt(put)) from error
 
 
-def write_after_commit(store: Storage, jobs: Sequence[CommittedJob], earlier_callbacks: int, timeout: float) -> None:
+def write_after_commit(store: Storage, jobs: Sequence[CommittedJob], earlier_jobs: int, timeout: float) -> None:
     """Store the jobs of a committed transaction, in order."""
     thread = threading.current_thread()
-    progress = _in_progress[thread] = _Progress(jobs, earlier_callbacks)
+    progress = _in_progress[thread] = _Progress(jobs, earlier_jobs)
     try:
         while batch := progress.next_batch():
             _write_with_retries(store, [job.put for job in batch], timeout)

@@ -169,6 +169,19 @@ def test_advice_after_a_failure_stores_each_job_once(scheduler, caplog, error, c
     assert sorted(stored_rows(scheduler)) == list(range(count))
 
 
+@pytest.mark.parametrize("own_callbacks", [0, 20])
+def test_small_commit_sends_no_job_after_the_one_that_failed(scheduler, own_callbacks):
+    def commit():
+        with transaction.atomic():
+            for _ in range(own_callbacks):
+                transaction.on_commit(lambda: None)
+            enqueue_rows(scheduler, range(10))
+
+    with after_writes(scheduler, 2, mock.Mock(side_effect=StoreError("It is full."))), pytest.raises(StoreError):
+        commit()
+    assert stored_rows(scheduler) == [0, 1]
+
+
 def test_stop_names_the_jobs_of_a_handler_that_it_cuts_off(scheduler, caplog):
     names, meeting = [], threading.Barrier(2, timeout=60)
 
