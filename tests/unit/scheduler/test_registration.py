@@ -30,7 +30,7 @@ def test_replace_also_removes_the_job_from_other_schedulers_on_the_store(tmp_pat
         recorder = EventRecorder(later)
         for scheduler in (earlier, unrelated, later):
             scheduler.every(weeks=50, name="sync", catch_up=0)(version(1))
-        with pytest.raises(ConfigurationError, match=r"'sync' is already registered.* replace=True"):
+        with pytest.raises(ConfigurationError, match=r"'sync' is already registered.* replace=True.*remove"):
             later.every(weeks=50, name="sync")(version(2))
         later.cron("0 0 1 1 *", name="sync", catch_up=0, replace=True)(version(3))
         assert (len(earlier.jobs), len(unrelated.jobs), len(later.jobs)) == (0, 1, 1)
