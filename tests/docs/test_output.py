@@ -110,7 +110,8 @@ def test_concepts_history_and_repairs(load_example, cli_on):
 
 @pytest.mark.slow
 def test_upcoming_runs(load_example, cli_on):
-    scheduler = load_example(pages.example("schedules.md", "nightly-report"))["scheduler"]
+    # For half of the day, the job is caught up, and would print amid the command's output.
+    scheduler = load_example(pages.example("schedules.md", "nightly-report"), print=Mock())["scheduler"]
     scheduler.remove("sync")  # Its place in the list depends on the time of day.
     with scheduler:
         run = cli_on(scheduler.store)

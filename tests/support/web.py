@@ -71,7 +71,7 @@ class Project:
         with (self.folder / name).open("a", encoding="utf-8") as file:
             print(text, file=file)
 
-    def run(self, *arguments, stdin="", succeeds=True):
+    def run(self, *arguments, stdin="", succeeds=True, timeout=60):
         """Run a script or module, assert that it succeeds or fails as expected, and return its output."""
         result = subprocess.run(
             _python_command(arguments),
@@ -80,7 +80,7 @@ class Project:
             input=stdin,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=timeout,
             check=False,
         )
         output = result.stdout + result.stderr

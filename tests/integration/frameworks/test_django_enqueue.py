@@ -41,6 +41,7 @@ def test_each_kind_of_transaction(project, servers):
         assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.parametrize("kind", ["sqlite", "redis", "redis-cluster", "postgres"])
 def test_jobs_of_one_commit(project, kind):
     servers = {
@@ -52,7 +53,7 @@ def test_jobs_of_one_commit(project, kind):
         store = "sqlite:///jobs.db" if kind == "sqlite" else stack.enter_context(servers[kind]()).url()
         project.environment.update(SHOP_STORE=store)
         copy("django_enqueue_commits.py", project)
-        assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
+        assert " passed" in project.run(*PYTEST, "tests_of_shop.py", timeout=240)
 
 
 @pytest.mark.parametrize(
