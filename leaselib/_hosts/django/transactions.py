@@ -41,7 +41,8 @@ def atomic_connection(alias: str | None) -> Any | None:
 
 def default_atomic_connection(store_alias: str | None) -> Any | None:
     """Return the connection whose transaction a job follows by default: that of the store's database, or `default`."""
-    return atomic_connection(store_alias) or atomic_connection("default")
+    of_store = None if store_alias is None else atomic_connection(store_alias)
+    return of_store or atomic_connection("default")
 
 
 def aliases_in_transaction() -> list[str]:
