@@ -122,12 +122,20 @@ def annotated(annotation):
     return send
 
 
+def with_own_class(to=None, context: Variables = None, subject=None):
+    """Python 3.14 would give an assigned annotation the module's name, which this module does not import."""
+
+
 @pytest.mark.parametrize(
-    "annotation", [dict, dict | None, ssl.SSLContext, Variables, "Variables | None", "Optional[Mapping[str, Any]]"]
+    "func",
+    [
+        with_own_class,
+        *map(annotated, [dict, dict | None, ssl.SSLContext, "Variables | None", "Optional[Mapping[str, Any]]"]),
+    ],
 )
-def test_context_parameter_of_another_type_warns_once_if_it_receives_the_context(site, caplog, annotation):
+def test_context_parameter_of_another_type_warns_once_if_it_receives_the_context(site, caplog, func):
     jobs, scheduler = site
-    send = jobs.handler(atomic(annotated(annotation)))
+    send = jobs.handler(atomic(func))
     scheduler.enqueue(send, kwargs={"context": {}})
     jobs.add(send, Every(60), name="with_argument", kwargs={"context": {}})
     assert not caplog.messages
