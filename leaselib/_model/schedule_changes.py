@@ -19,7 +19,7 @@ from leaselib.schedules import At, Schedule
 Unit = Literal["month", "week", "day"]
 _PAUSE_MARGIN_MS = 60_000
 """A slot exactly at the end of a pause runs, so the suggested pause ends a little later."""
-_NIGHT = timedelta(hours=8)
+_NIGHT = timedelta(hours=6)
 """A slot that moves across midnight by no more than this stays in the same night."""
 
 
