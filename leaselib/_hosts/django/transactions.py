@@ -50,6 +50,12 @@ def aliases_in_transaction() -> list[str]:
     return [each.alias for each in _used_connections() if is_in_atomic_block(each) and not is_in_test_case(each)]
 
 
+def end_together(first: str, second: str) -> bool:
+    """Return whether two aliases are the same, or have transactions that both end when a view returns or raises."""
+    databases = sys.modules["django.conf"].settings.DATABASES
+    return first == second or all(databases.get(alias, {}).get("ATOMIC_REQUESTS") for alias in (first, second))
+
+
 def is_in_commit_callback() -> bool:
     """Return whether the caller is an `on_commit` callback. Those run while `atomic()` exits."""
     return ("django.db.transaction", "__exit__") in map(function_of, current_stack())

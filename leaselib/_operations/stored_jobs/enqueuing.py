@@ -109,8 +109,8 @@ def _atomic_connection(store: Storage, connection: Any, using: str | None) -> An
     """Return the Django connection whose transaction the job follows, if that is inside `atomic()`."""
     if using is None:
         atomic = transactions.default_atomic_connection(store._django_database)
-        if atomic is None and connection is None:
-            warn_about_other_databases()
+        if connection is None:
+            warn_about_other_databases(None if atomic is None else atomic.alias)
         return atomic
     if connection is not None:
         raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")

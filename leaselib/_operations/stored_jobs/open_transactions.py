@@ -40,19 +40,21 @@ def _warn_once(handler: str, *, can_join: bool) -> None:
     )
 
 
-def warn_about_other_databases() -> None:
-    """Warn, once for each database, about an open transaction that `enqueue` does not follow by default."""
+def warn_about_other_databases(followed: str | None) -> None:
+    """Warn, once for each database, about an open transaction besides the one that `enqueue` follows."""
     for alias in transactions.aliases_in_transaction():
+        if followed is not None and transactions.end_together(alias, followed):
+            continue
         if not transactions.is_in_commit_callback():  # Such a caller has chosen the commit to wait for.
-            _suggest_using(alias)
+            _suggest_using(alias, followed or "default")
 
 
 @lru_cache
-def _suggest_using(alias: str) -> None:
+def _suggest_using(alias: str, followed: str) -> None:
     _log.warning(
         "enqueue() does not wait for the open transaction of database %r, so its job can start before that commits, "
-        "or after a rollback. To wait for it, pass using=%r. If the job does not need those rows, pass "
-        "using='default'.",
+        "or after a rollback. To wait for it, pass using=%r. If the job does not need those rows, pass using=%r.",
         alias,
         alias,
+        followed,
     )

@@ -3,13 +3,14 @@
 import asyncio
 import json
 import os
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import datetime, timedelta, timezone
 from unittest import mock
 
 import django
 import pytest
 from django.conf import settings
+from django.core.handlers.base import BaseHandler
 from django.db import connection, connections, transaction
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, open_store
@@ -200,18 +201,41 @@ def test_using_names_the_transaction_that_counts(scheduler):
     assert is_visible(scheduler, following)
 
 
-def test_transaction_that_is_not_followed_gets_one_warning(scheduler, caplog):
+@pytest.mark.parametrize("aliases", [["other"], ["other", "default"], ["default", "other"]], ids="-".join)
+def test_transaction_that_is_not_followed_gets_one_warning(scheduler, caplog, aliases):
     open_transactions._suggest_using.cache_clear()
+    with ExitStack() as blocks:
+        for alias in aliases:
+            blocks.enter_context(transaction.atomic(using=alias))
+        scheduler.enqueue("welcome")
+        scheduler.enqueue("receipt")
+    (warning,) = [message for message in caplog.messages if "using=" in message]
+    assert "To wait for it, pass using='other'" in warning
+
+
+def test_atomic_requests_on_both_databases_warn_only_outside_a_view(scheduler, caplog, monkeypatch):
+    open_transactions._suggest_using.cache_clear()
+    for database in settings.DATABASES.values():
+        monkeypatch.setitem(database, "ATOMIC_REQUESTS", True)
+    BaseHandler().make_view_atomic(lambda: scheduler.enqueue("welcome"))()
+    assert "using=" not in caplog.text
+    with transaction.atomic(using="other"):
+        scheduler.enqueue("welcome")
+    assert "using='other'" in caplog.text
+
+
+def test_caller_that_chooses_its_transaction_gets_no_warning(scheduler, caplog):
+    open_transactions._suggest_using.cache_clear()
+    with transaction.atomic():
+        scheduler.enqueue("welcome")
     with transaction.atomic(using="other"):
         scheduler.enqueue("welcome", using="other")
         scheduler.enqueue("welcome", using="default")
         with transaction.atomic():
-            scheduler.enqueue("welcome")
+            scheduler.enqueue("welcome", using="other")
+            scheduler.enqueue("welcome", using="default")
             transaction.on_commit(lambda: scheduler.enqueue("welcome"))
-        assert "using=" not in caplog.text
-        scheduler.enqueue("welcome")
-        scheduler.enqueue("receipt")
-    assert caplog.text.count("using='other'") == 1
+    assert "using=" not in caplog.text
 
 
 def test_store_in_a_database_of_its_own_follows_that_or_else_the_default_one():

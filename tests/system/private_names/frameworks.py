@@ -203,5 +203,6 @@ ENTRIES = [*DJANGO, *FLASK, *LIBRARIES, *DRIVERS]
 
 UNTESTED: dict[tuple[str, str], str] = {
     ("Django", "DatabaseWrapper.connection"): "Many other objects in Django have an attribute of this name.",
+    ("Django", "Atomic.__exit__"): "Python prescribes the name. The tests of enqueue() notice another caller.",
 }
 """The reason, by package and name, why no entry can change a name."""
