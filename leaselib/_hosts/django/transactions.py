@@ -50,8 +50,8 @@ def aliases_in_transaction() -> list[str]:
     return [each.alias for each in _used_connections() if is_in_atomic_block(each) and not is_in_test_case(each)]
 
 
-def end_together(first: str, second: str) -> bool:
-    """Return whether two aliases are the same, or have transactions that both end when a view returns or raises."""
+def usually_end_together(first: str, second: str) -> bool:
+    """Return whether two aliases are the same, or both have a transaction around every view."""
     databases = sys.modules["django.conf"].settings.DATABASES
     return first == second or all(databases.get(alias, {}).get("ATOMIC_REQUESTS") for alias in (first, second))
 

@@ -43,7 +43,7 @@ def _warn_once(handler: str, *, can_join: bool) -> None:
 def warn_about_other_databases(followed: str | None) -> None:
     """Warn, once for each database, about an open transaction besides the one that `enqueue` follows."""
     for alias in transactions.aliases_in_transaction():
-        if followed is not None and transactions.end_together(alias, followed):
+        if followed is not None and transactions.usually_end_together(alias, followed):
             continue
         if not transactions.is_in_commit_callback():  # Such a caller has chosen the commit to wait for.
             _suggest_using(alias, followed or "default")

@@ -213,7 +213,7 @@ def test_transaction_that_is_not_followed_gets_one_warning(scheduler, caplog, al
     assert "To wait for it, pass using='other'" in warning
 
 
-def test_atomic_requests_on_both_databases_warn_only_outside_a_view(scheduler, caplog, monkeypatch):
+def test_atomic_requests_on_both_databases_warn_only_if_no_transaction_is_followed(scheduler, caplog, monkeypatch):
     open_transactions._suggest_using.cache_clear()
     for database in settings.DATABASES.values():
         monkeypatch.setitem(database, "ATOMIC_REQUESTS", True)
