@@ -130,6 +130,7 @@ def test_refusing_node_stops_only_its_jobs(cluster, fault):
             log.wait_for_more_successes(others, 4)
             assert [event.job for event in log.find("store_error")] == [affected] * 2
             assert log.find("store_ok") == []
+        log.wait_for("store_ok", 2, job=affected)  # One instance can run every slot while the other waits to retry.
         log.wait_for_more_successes(jobs, 3)
     assert log.store_wide_events() == []
     assert len(log.find("store_ok", job=affected)) == 2
