@@ -10,6 +10,7 @@ from leaselib import PostgresStore
 from tests.support.postgres_schemas import describe_schema
 from tests.support.postgres_servers import postgres_server
 from tests.support.releases import RELEASES, extract_release
+from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -35,7 +36,7 @@ def server():
         yield server
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", release_except(RELEASES, RELEASES[0], RELEASES[-1]))
 def test_schema_of_each_release_gets_the_objects_of_a_new_one(server, release, tmp_path):
     new = open_and_describe(server)
     assert "function execute_request_9" in new

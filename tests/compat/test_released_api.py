@@ -77,6 +77,7 @@ def test_no_breaking_change_since_the_previous_release(tmp_path):
     assert not changes, f"Keep these working. See Compatibility in leaselib/docs/contributing.md.\n{changes}"
 
 
+@pytest.mark.release
 def test_deliberate_breaks_are_reported(tmp_path):
     released = extract_release(PREVIOUS_RELEASE, tmp_path)
     broken = shutil.copytree(released, tmp_path / "broken")

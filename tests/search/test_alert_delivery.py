@@ -22,7 +22,7 @@ from leaselib._util.patience import note_reply
 from leaselib.stores import Deadline
 from tests.support.job_records import START, Records
 from tests.support.scripted_records import outage
-from tests.support.tiers import slow_except
+from tests.support.tiers import release_except
 
 HOUR_S = 3600
 FAILING_S = 180
@@ -178,7 +178,7 @@ def find_repeated(site):
             yield f"repeated: {channel.name} sent {subject!r} {count} times in an hour"
 
 
-@pytest.mark.parametrize("seed", slow_except(range(60), *range(8)))
+@pytest.mark.parametrize("seed", release_except(range(60), *range(8)))
 def test_each_channel_reports_each_failing_job_in_time(seed, monkeypatch, caplog):
     caplog.set_level(logging.CRITICAL, "leaselib")
     site = Site(seed, monkeypatch)

@@ -9,6 +9,7 @@ from tests.search.mutation.bugs import BUGS
 from tests.search.mutation.detectors import installed
 from tests.search.random_operations.explorer import Walk
 from tests.support.programs import PROJECT_ROOT
+from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -20,13 +21,16 @@ def replay(arguments):
 
 @pytest.mark.parametrize(
     "arguments",
-    [
-        "random_operations --seed 1",
-        "random_operations --seed 1 --store sqlite",
+    release_except(
+        [
+            "random_operations --seed 1",
+            "random_operations --seed 1 --store sqlite",
+            "seeded_core --seed 1",
+            "stress --seed 0 --workload restarts",
+            "workdays --seed 4001",
+        ],
         "seeded_core --seed 1",
-        "stress --seed 0 --workload restarts",
-        "workdays --seed 4001",
-    ],
+    ),
 )
 def test_seed_is_replayed(arguments):
     result = replay(arguments)

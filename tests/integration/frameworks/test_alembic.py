@@ -8,6 +8,7 @@ import pytest
 from leaselib import At, open_store
 from tests.docs import pages
 from tests.support.postgres_servers import postgres_server
+from tests.support.tiers import release_except
 from tests.support.web import Project
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -102,7 +103,7 @@ def test_flask_migrate_drops_only_the_projects_own_tables(project, setup):
     assert project.store.get_job("renewal")
 
 
-@pytest.mark.parametrize("project", ["sqlite", "postgres"], indirect=True)
+@pytest.mark.parametrize("project", release_except(["sqlite", "postgres"], "sqlite"), indirect=True)
 def test_plain_alembic_gets_a_warning_and_the_manuals_filter_works(project):
     assert "migrations" not in [finding.what for finding in project.store.diagnose()]
     project.run("alembic", "init", "migrations")

@@ -11,6 +11,7 @@ import pytest
 from leaselib.cli import COMMANDS
 from leaselib.integrations._worker_log import worker_log
 from tests.support.ports import free_port
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 from tests.support.web import Project
 
@@ -82,7 +83,7 @@ def project(tmp_path):
 
 @pytest.mark.system
 @pytest.mark.slow
-@pytest.mark.parametrize("command", HOSTS)
+@pytest.mark.parametrize("command", release_except(HOSTS, "django leaselib worker", "flask run --port {port}"))
 def test_project_without_jobs_gets_one_warning(project, command):
     with project.running(*command.format(port=free_port()).split()):
         until(lambda: HOSTS[command] in project.output(), "the warning", 40)
@@ -92,7 +93,7 @@ def test_project_without_jobs_gets_one_warning(project, command):
 
 @pytest.mark.system
 @pytest.mark.slow
-@pytest.mark.parametrize("command", HOSTS)
+@pytest.mark.parametrize("command", release_except(HOSTS, "django leaselib worker", "flask run --port {port}"))
 def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, command):
     project.write("shop/apps.py", LATE_DJANGO_JOB)
     project.append("app.py", "jobs.every(1, name='late')(lambda: None)")

@@ -11,6 +11,7 @@ from leaselib import open_store
 from tests.support import postgres_servers
 from tests.support.browser import expect, launch_browser, open_page
 from tests.support.ports import free_port
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 from tests.support.web import Project, responds
 
@@ -763,7 +764,7 @@ exec(source.replace({name!r}, "renamed"), vars(utils))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["_TestState", "saved_data"])
+@pytest.mark.parametrize("name", release_except(["_TestState", "saved_data"], "_TestState"))
 def test_tests_never_use_the_real_store_if_django_renames_its_private_state(project, name):
     project.append("sitecustomize.py", RENAME_IN_DJANGO.format(name=name))
     project.write("shop/tests.py", PAUSING_TEST)

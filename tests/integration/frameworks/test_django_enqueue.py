@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import postgres_servers, redis_servers
+from tests.support.tiers import release_except
 from tests.support.web import Project
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -42,7 +43,7 @@ def test_each_kind_of_transaction(project, servers):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("kind", ["sqlite", "redis", "redis-cluster", "postgres"])
+@pytest.mark.parametrize("kind", release_except(["sqlite", "redis", "redis-cluster", "postgres"], "redis"))
 def test_jobs_of_one_commit(project, kind):
     servers = {
         "redis": redis_servers.RedisServer,
@@ -61,9 +62,9 @@ def test_jobs_of_one_commit(project, kind):
     [
         ("django", {"DATABASE": "default"}),
         ("django", {"URL": "sqlite:///jobs.db"}),
-        ("django", {"URL": "memory://"}),
-        ("django", {"URL": "memory://", "TEST_URL": "sqlite:///test.db"}),
-        ("pytest", {"DATABASE": "default"}),
+        pytest.param("django", {"URL": "memory://"}, marks=pytest.mark.release),
+        pytest.param("django", {"URL": "memory://", "TEST_URL": "sqlite:///test.db"}, marks=pytest.mark.release),
+        pytest.param("pytest", {"DATABASE": "default"}, marks=pytest.mark.release),
         ("pytest", {"URL": "redis://127.0.0.1:1"}),  # Tests never connect to it.
     ],
     ids=str,

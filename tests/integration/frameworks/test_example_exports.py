@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.browser import expect, launch_browser, open_page
 from tests.support.example_projects import DjangoExample, FlaskExample
+from tests.support.tiers import release_except
 from tests.support.waiting import until
 from tests.support.web import responds
 
@@ -133,6 +134,7 @@ def test_page_shows_progress_and_then_the_result_or_a_failure(web, browser, tmp_
             assert download_texts(page) == []
 
 
+@pytest.mark.parametrize("web", release_except([FlaskExample, DjangoExample], DjangoExample), indirect=True)
 def test_another_worker_finishes_the_export_of_a_killed_one(web, browser, tmp_path):
     first, second = (worker_machine(web, tmp_path / name) for name in ("first", "second"))
     texts = ["Breakfast", "Dinner", "Lunch", "Tea"]
@@ -152,6 +154,7 @@ def test_another_worker_finishes_the_export_of_a_killed_one(web, browser, tmp_pa
         assert web.wait_for_success(page.url.rpartition("/")[2]).attempt > 1
 
 
+@pytest.mark.parametrize("web", release_except([FlaskExample, DjangoExample], FlaskExample), indirect=True)
 def test_page_shows_only_exports_and_keeps_polling_in_an_outage(web, browser):
     with ExitStack() as redis:
         store = redis.enter_context(web.using_store("redis"))

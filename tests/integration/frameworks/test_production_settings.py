@@ -106,7 +106,7 @@ def release_0_6(tmp_path):
     return extract_release("3eda18c0", tmp_path)
 
 
-@pytest.mark.parametrize("name", ["flask", "django_pool"])
+@pytest.mark.parametrize("name", release_except(["flask", "django_pool"], "django_pool"))
 def test_release_0_6_shares_connections_between_workers(tmp_path, release_0_6, name):
     def check_repeatedly(site):
         for _ in range(4):  # The fault shows only if two workers use an inherited connection at the same moment.

@@ -14,7 +14,7 @@ from tests.support.tiers import release_except
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", release_except(range(20), *range(10)))
+@pytest.mark.parametrize("seed", release_except(range(20), *range(4)))
 def test_all_work_is_done_once(seed):
     assert bad_day.Day(seed).play() == {}
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.search.workdays.runner import assert_days_pass, run_day
 from tests.support.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, extract_release
+from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
@@ -26,22 +27,13 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed",
-    [
-        pytest.param(4_000, marks=pytest.mark.slow),
-        4_001,
-        pytest.param(4_002, marks=pytest.mark.slow),
-        pytest.param(4_003, marks=pytest.mark.slow),
-        pytest.param(4_008, marks=pytest.mark.slow),
-    ],
-)
+@pytest.mark.parametrize("seed", release_except([4_000, 4_001, 4_002, 4_003, 4_008], 4_001))
 def test_work_survives_crashes_changes_and_hung_reruns(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [5_002, 5_004, 5_005])
+@pytest.mark.parametrize("seed", release_except([5_002, 5_004, 5_005], 5_002))
 def test_queued_slots_are_listed_and_stalled_calls_are_not_repeated(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
