@@ -41,7 +41,6 @@ def functions_of(cases):
     return {case.partition("[")[0] for case in cases if case.startswith(STORES_AND_FRAMEWORKS)}
 
 
-@pytest.mark.release
 def test_each_case_runs_in_one_tier_and_each_store_or_framework_test_on_each_commit():
     on_each_commit = cases_run_by("README.md") + cases_run_by(".ci/run")
     before_a_release = cases_run_by(".ci/release")
