@@ -56,5 +56,6 @@ def test_recipes_run_on_the_django_scheduler(project):
         "--stores=memory",
         "-pno:cacheprovider",
     ]
-    output = project.run("pytest", "--verbosity=1", *options, str(Path(__file__).with_name("test_recipes.py")))
+    recipes = str(Path(__file__).with_name("test_recipes.py"))
+    output = project.run("pytest", "--verbosity=1", *options, recipes, timeout=300)
     assert "test_each_report_is_sent_once[django] PASSED" in output

@@ -78,7 +78,6 @@ def interrupt_a_run(example, store, job, interrupt):
     assert example.wait_for_success(job).attempt > 1
 
 
-@pytest.mark.timeout(300)
 def test_jobs_survive_chores(example, example_store):
     store = example_store
     example.build()
