@@ -80,4 +80,6 @@ def test_restart_and_repair_send_each_mail_once(cluster_url, tmp_path, capsys, m
             assert len(failed) == (HUNG if max_attempts == 1 else 0)
             if failed:
                 command(*shlex.split(re.search(r"`leaselib (rerun [^`]+)`", command("status"))[1]))
+                # If the new instance has not registered yet, the command only queues the calls.
+                until(lambda: len((tmp_path / "outbox").read_text().split()) >= TOTAL, "the repair", 60)
     assert sorted(map(int, (tmp_path / "outbox").read_text().split())) == list(range(TOTAL))

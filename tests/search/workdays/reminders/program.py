@@ -48,6 +48,7 @@ class Site:
         self._failures_left = Counter()
         self._calls = Counter()
         self._saved = set()
+        self._saving = set()
         self._clients = Clients(world)
         for _ in range(world.plan.programs[0].hosts):
             self._start()
@@ -135,6 +136,8 @@ class Site:
 
     def _own_time(self, action):
         sleep_ms(action.duration_ms)
+        while action.job in self._saving:  # Between its deletion and its put, the job is unknown.
+            sleep_ms(100)
         return from_ms(self._times_ms[action.job])
 
     def dismiss_by_time(self, action):
@@ -156,8 +159,10 @@ class Site:
 
     def _save(self, job):
         self._saved.add(job)
+        self._saving.add(job)
         self._call("save", job, lambda store: store.delete_job(job))
         self._put("save", job, self._times_ms[job])
+        self._saving.discard(job)
 
     def postpone_and_undo(self, action):
         sleep_ms(action.duration_ms)

@@ -451,6 +451,6 @@ def test_stop_waits_for_a_slow_alert_or_warns(scheduler, inbox, caplog, stop_tim
     scheduler.start()
     until(lambda: inbox.subjects, "the first function's alert")
     scheduler.stop(stop_timeout)
-    outcome = (bool(sent), "its alert may be lost" in caplog.text)
+    outcome = (bool(sent), "alerts may be lost" in caplog.text)
     has_ended.set()
     assert outcome == (is_sent, not is_sent)
