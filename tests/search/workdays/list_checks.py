@@ -16,7 +16,13 @@ from collections import defaultdict
 from itertools import pairwise
 
 from tests.search.workdays.day import work_of
-from tests.search.workdays.overlaps import blocking_attempts, is_skipped_by_pause, is_skipped_by_run, was_queued_behind
+from tests.search.workdays.overlaps import (
+    blocking_attempts,
+    is_skipped_by_pause,
+    is_skipped_by_run,
+    queue_refused_ms,
+    was_queued_behind,
+)
 from tests.search.workdays.plan import LEASE_MS, RECORDING_MS
 from tests.search.workdays.work_checks import client_of, dismissed_slots
 from tests.support.history import Violation
@@ -62,12 +68,18 @@ def _check_censuses(day, job):
 
 
 def _check_skips(day, job):
-    """Check that a slot is not listed if it came due, and was refused, during the first lease of a scheduled run."""
+    """Check that a slot is not listed if it came due, and was refused, during the first lease of a scheduled run.
+
+    A busy instance can still start an earlier slot after that run. The slot is then queued behind a late run, and may
+    be listed once that run has refused it too.
+    """
     (definition,) = day.definitions(job)
     if not definition.interval_ms:
         return
     for claim in day.entries("claim", job):
         if claim.outcome != "overlap" or claim.reason == "manual" or not day.is_recorded_as_lost(job, claim.slot_ms):
+            continue
+        if queue_refused_ms(day, job, claim.slot_ms) <= _first_listed_ms(day, job, claim.slot_ms):
             continue
         for attempt in blocking_attempts(day, job, claim.slot_ms, claim.slot_ms, claim.at_ms):
             win = day.first_win(job, attempt.slot_ms)
@@ -75,6 +87,11 @@ def _check_skips(day, job):
             if win.reason != "manual" and win.at_ms == since_ms < claim.slot_ms <= claim.at_ms <= until_ms:
                 subject = f"slot {claim.slot_ms} of {job} is listed as lost"
                 yield Violation("L1", f"{subject}, although it came due during the run of slot {attempt.slot_ms}")
+
+
+def _first_listed_ms(day, job, slot_ms):
+    records = day.entries("record", job)
+    return min(one.at_ms for one in records if any(first <= slot_ms <= last for first, last, *_ in one.lost))
 
 
 def _fate(day, job, slot_ms):

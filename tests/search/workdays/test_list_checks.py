@@ -1,0 +1,60 @@
+"""A slot that a run has skipped may be listed as lost only after a late run has displaced it."""
+
+import pytest
+
+from tests.search.workdays.day import Day
+from tests.search.workdays.list_checks import check_list
+from tests.search.workdays.plan import Definition
+
+INTERVAL_MS = 20_000
+SLOT_MS = 40_000
+
+
+def run(slot_ms, since_ms, until_ms):
+    fields = {"job": "job", "slot_ms": slot_ms, "at_ms": since_ms}
+    return [
+        {"kind": "claim", "outcome": "won", "reason": "scheduled", **fields},
+        {"kind": "attempt", "leases": [[since_ms, until_ms]], "ended_ms": until_ms, "rerun_of_ms": None, **fields},
+    ]
+
+
+def refusal(at_ms):
+    return {
+        "kind": "claim",
+        "outcome": "overlap",
+        "reason": "scheduled",
+        "job": "job",
+        "slot_ms": SLOT_MS,
+        "at_ms": at_ms,
+    }
+
+
+def listing(at_ms):
+    record = {"kind": "record", "job": "job", "schedule": [INTERVAL_MS, 0], "due_ms": 60_000, "pause": None}
+    return {**record, "at_ms": at_ms, "sender": "a", "lost": [[SLOT_MS, SLOT_MS, "busy", None]]}
+
+
+LATE_RUN = run(20_000, 50_000, 84_000)
+
+
+@pytest.mark.parametrize(
+    ("entries", "expected"),
+    [
+        pytest.param([listing(59_000)], ["L1"], id="no late run"),
+        pytest.param([*LATE_RUN, listing(59_000)], ["L1"], id="late run has not refused it"),
+        pytest.param([listing(45_000), *LATE_RUN, refusal(58_000), listing(59_000)], ["L1"], id="listed too early"),
+        pytest.param([*LATE_RUN, refusal(58_000), listing(59_000)], [], id="late run has refused it"),
+    ],
+)
+def test_listing_of_a_skipped_slot(entries, expected):
+    day = Day(
+        [
+            {"kind": "up", "at_ms": 0, "instance": "a", "workers": 1, "handlers": {}},
+            {"kind": "add", "at_ms": 0, "instance": "a", "job": "job", "definition": vars(Definition(INTERVAL_MS))},
+            *run(0, 16_000, 50_000),
+            refusal(44_000),
+            *entries,
+            {"kind": "end", "at_ms": 100_000},
+        ]
+    )
+    assert [violation.id for violation in check_list(day, "job")] == expected
