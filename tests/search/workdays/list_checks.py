@@ -71,7 +71,7 @@ def _check_skips(day, job):
     """Check that a slot is not listed if it came due, and was refused, during the first lease of a scheduled run.
 
     A busy instance can still start an earlier slot after that run. The slot is then queued behind a late run, and may
-    be listed once that run has refused it too.
+    be listed as "busy" once that run has refused it or a slot ahead of it.
     """
     (definition,) = day.definitions(job)
     if not definition.interval_ms:
@@ -79,7 +79,8 @@ def _check_skips(day, job):
     for claim in day.entries("claim", job):
         if claim.outcome != "overlap" or claim.reason == "manual" or not day.is_recorded_as_lost(job, claim.slot_ms):
             continue
-        if queue_refused_ms(day, job, claim.slot_ms) <= _first_listed_ms(day, job, claim.slot_ms):
+        listed_ms, reason = min(_listings(day, job, claim.slot_ms))
+        if reason == "busy" and queue_refused_ms(day, job, claim.slot_ms) <= listed_ms:
             continue
         for attempt in blocking_attempts(day, job, claim.slot_ms, claim.slot_ms, claim.at_ms):
             win = day.first_win(job, attempt.slot_ms)
@@ -89,9 +90,12 @@ def _check_skips(day, job):
                 yield Violation("L1", f"{subject}, although it came due during the run of slot {attempt.slot_ms}")
 
 
-def _first_listed_ms(day, job, slot_ms):
-    records = day.entries("record", job)
-    return min(one.at_ms for one in records if any(first <= slot_ms <= last for first, last, *_ in one.lost))
+def _listings(day, job, slot_ms):
+    """Yield the time and the reason of each record that lists a slot."""
+    for record in day.entries("record", job):
+        for first_ms, last_ms, reason, *_ in record.lost:
+            if first_ms <= slot_ms <= last_ms:
+                yield record.at_ms, reason
 
 
 def _fate(day, job, slot_ms):

@@ -29,9 +29,9 @@ def refusal(at_ms):
     }
 
 
-def listing(at_ms):
+def listing(at_ms, reason="busy"):
     record = {"kind": "record", "job": "job", "schedule": [INTERVAL_MS, 0], "due_ms": 60_000, "pause": None}
-    return {**record, "at_ms": at_ms, "sender": "a", "lost": [[SLOT_MS, SLOT_MS, "busy", None]]}
+    return {**record, "at_ms": at_ms, "sender": "a", "lost": [[SLOT_MS, SLOT_MS, reason, None]]}
 
 
 LATE_RUN = run(20_000, 50_000, 84_000)
@@ -43,6 +43,7 @@ LATE_RUN = run(20_000, 50_000, 84_000)
         pytest.param([listing(59_000)], ["L1"], id="no late run"),
         pytest.param([*LATE_RUN, listing(59_000)], ["L1"], id="late run has not refused it"),
         pytest.param([listing(45_000), *LATE_RUN, refusal(58_000), listing(59_000)], ["L1"], id="listed too early"),
+        pytest.param([*LATE_RUN, refusal(58_000), listing(59_000, "missed")], ["L1"], id="wrong reason"),
         pytest.param([*LATE_RUN, refusal(58_000), listing(59_000)], [], id="late run has refused it"),
     ],
 )
