@@ -7,7 +7,7 @@ from tests.search.workdays.list_checks import check_list
 from tests.search.workdays.plan import Definition
 
 INTERVAL_MS = 20_000
-SLOT_MS = 40_000
+SLOT_MS = 60_000
 
 
 def run(slot_ms, since_ms, until_ms):
@@ -18,33 +18,35 @@ def run(slot_ms, since_ms, until_ms):
     ]
 
 
-def refusal(at_ms):
+def refusal(at_ms, slot_ms=SLOT_MS):
     return {
         "kind": "claim",
         "outcome": "overlap",
         "reason": "scheduled",
         "job": "job",
-        "slot_ms": SLOT_MS,
+        "slot_ms": slot_ms,
         "at_ms": at_ms,
     }
 
 
 def listing(at_ms, reason="busy"):
-    record = {"kind": "record", "job": "job", "schedule": [INTERVAL_MS, 0], "due_ms": 60_000, "pause": None}
+    record = {"kind": "record", "job": "job", "schedule": [INTERVAL_MS, 0], "due_ms": 80_000, "pause": None}
     return {**record, "at_ms": at_ms, "sender": "a", "lost": [[SLOT_MS, SLOT_MS, reason, None]]}
 
 
-LATE_RUN = run(20_000, 50_000, 84_000)
+LATE_RUN = run(20_000, 70_000, 104_000)
 
 
 @pytest.mark.parametrize(
     ("entries", "expected"),
     [
-        pytest.param([listing(59_000)], ["L1"], id="no late run"),
-        pytest.param([*LATE_RUN, listing(59_000)], ["L1"], id="late run has not refused it"),
-        pytest.param([listing(45_000), *LATE_RUN, refusal(58_000), listing(59_000)], ["L1"], id="listed too early"),
-        pytest.param([*LATE_RUN, refusal(58_000), listing(59_000, "missed")], ["L1"], id="wrong reason"),
-        pytest.param([*LATE_RUN, refusal(58_000), listing(59_000)], [], id="late run has refused it"),
+        pytest.param([listing(79_000)], ["L1"], id="no late run"),
+        pytest.param([*LATE_RUN, listing(79_000)], ["L1"], id="late run has not refused it"),
+        pytest.param([listing(65_000), *LATE_RUN, refusal(78_000), listing(79_000)], ["L1"], id="listed too early"),
+        pytest.param([*LATE_RUN, refusal(78_000), listing(79_000, "missed")], ["L1"], id="wrong reason"),
+        pytest.param([*LATE_RUN, refusal(78_000), listing(79_000)], [], id="late run has refused it"),
+        pytest.param([*LATE_RUN, refusal(78_000, slot_ms=40_000), listing(79_000)], [], id="earlier slot refused"),
+        pytest.param([*LATE_RUN, refusal(81_000, slot_ms=80_000), listing(82_000)], ["L1"], id="later slot refused"),
     ],
 )
 def test_listing_of_a_skipped_slot(entries, expected):
@@ -52,10 +54,10 @@ def test_listing_of_a_skipped_slot(entries, expected):
         [
             {"kind": "up", "at_ms": 0, "instance": "a", "workers": 1, "handlers": {}},
             {"kind": "add", "at_ms": 0, "instance": "a", "job": "job", "definition": vars(Definition(INTERVAL_MS))},
-            *run(0, 16_000, 50_000),
-            refusal(44_000),
+            *run(0, 16_000, 70_000),
+            refusal(64_000),
             *entries,
-            {"kind": "end", "at_ms": 100_000},
+            {"kind": "end", "at_ms": 120_000},
         ]
     )
     assert [violation.id for violation in check_list(day, "job")] == expected
