@@ -15,7 +15,7 @@ import math
 from collections import defaultdict
 from itertools import pairwise
 
-from tests.search.workdays.day import work_of
+from tests.search.workdays.day import TRIED, work_of
 from tests.search.workdays.overlaps import (
     blocking_attempts,
     is_skipped_by_pause,
@@ -71,7 +71,7 @@ def _check_skips(day, job):
     """Check that a slot is not listed if it came due, and was refused, during the first lease of a scheduled run.
 
     A busy instance can still start an earlier slot after that run. The slot is then queued behind a late run, and may
-    be listed as "busy" once that run has refused it or a slot ahead of it.
+    be listed as "busy" once the store has refused it, or an earlier queued slot, because of that run.
     """
     (definition,) = day.definitions(job)
     if not definition.interval_ms:
@@ -79,8 +79,8 @@ def _check_skips(day, job):
     for claim in day.entries("claim", job):
         if claim.outcome != "overlap" or claim.reason == "manual" or not day.is_recorded_as_lost(job, claim.slot_ms):
             continue
-        listed_ms, reason = min(_listings(day, job, claim.slot_ms))
-        if reason == "busy" and queue_refused_ms(day, job, claim.slot_ms) <= listed_ms:
+        refused_ms = queue_refused_ms(day, job, claim.slot_ms)
+        if all(reason == "busy" and refused_ms <= at_ms for at_ms, reason in _listings(day, job, claim.slot_ms)):
             continue
         for attempt in blocking_attempts(day, job, claim.slot_ms, claim.slot_ms, claim.at_ms):
             win = day.first_win(job, attempt.slot_ms)
@@ -91,10 +91,10 @@ def _check_skips(day, job):
 
 
 def _listings(day, job, slot_ms):
-    """Yield the time and the reason of each record that lists a slot."""
+    """Yield the time and the reason of each record that lists a slot as lost."""
     for record in day.entries("record", job):
         for first_ms, last_ms, reason, *_ in record.lost:
-            if first_ms <= slot_ms <= last_ms:
+            if first_ms <= slot_ms <= last_ms and reason not in TRIED:
                 yield record.at_ms, reason
 
 

@@ -1,4 +1,4 @@
-"""A slot that a run has skipped may be listed as lost only after a late run has displaced it."""
+"""A slot that a run has skipped may be listed as lost only as "busy", after a late run has displaced it."""
 
 import pytest
 
@@ -29,9 +29,9 @@ def refusal(at_ms, slot_ms=SLOT_MS):
     }
 
 
-def listing(at_ms, reason="busy"):
+def listing(at_ms, reason="busy", first_ms=SLOT_MS):
     record = {"kind": "record", "job": "job", "schedule": [INTERVAL_MS, 0], "due_ms": 80_000, "pause": None}
-    return {**record, "at_ms": at_ms, "sender": "a", "lost": [[SLOT_MS, SLOT_MS, reason, None]]}
+    return {**record, "at_ms": at_ms, "sender": "a", "lost": [[first_ms, SLOT_MS, reason, None]]}
 
 
 LATE_RUN = run(20_000, 70_000, 104_000)
@@ -44,8 +44,11 @@ LATE_RUN = run(20_000, 70_000, 104_000)
         pytest.param([*LATE_RUN, listing(79_000)], ["L1"], id="late run has not refused it"),
         pytest.param([listing(65_000), *LATE_RUN, refusal(78_000), listing(79_000)], ["L1"], id="listed too early"),
         pytest.param([*LATE_RUN, refusal(78_000), listing(79_000, "missed")], ["L1"], id="wrong reason"),
+        pytest.param([*LATE_RUN, refusal(78_000), listing(79_000), listing(80_000, "missed")], ["L1"], id="new reason"),
+        pytest.param([*LATE_RUN, refusal(105_000), listing(106_000)], ["L1"], id="refused after the late run"),
+        pytest.param([*LATE_RUN, refusal(78_000), listing(78_000)], [], id="listed at once"),
         pytest.param([*LATE_RUN, refusal(78_000), listing(79_000)], [], id="late run has refused it"),
-        pytest.param([*LATE_RUN, refusal(78_000, slot_ms=40_000), listing(79_000)], [], id="earlier slot refused"),
+        pytest.param([*LATE_RUN, refusal(78_000, slot_ms=40_000), listing(79_000, first_ms=40_000)], [], id="backlog"),
         pytest.param([*LATE_RUN, refusal(81_000, slot_ms=80_000), listing(82_000)], ["L1"], id="later slot refused"),
     ],
 )
