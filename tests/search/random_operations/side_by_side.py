@@ -119,9 +119,9 @@ class SideBySide:
         """Assert that index queries agree. A lease may expire during the call."""
         before_ms = to_ms(self.store.now())
         responses = self.store.send_requests(queries)
-        times_ms = (before_ms, to_ms(self.store.now()))
+        times_ms = self._times_since(before_ms)
         for query, found in zip(queries, responses, strict=True):
-            assert found in [self.reference.find(query, now_ms) for now_ms in times_ms], query
+            assert any(found == self.reference.find(query, now_ms) for now_ms in times_ms), query
 
     def release(self, job: str, slot_ms: int, token: str, checkpoint: str | None) -> bool:
         before = self.store.now()
@@ -146,21 +146,38 @@ class SideBySide:
             assert self.store.runs(job, limit=1000) == expected
         unfinished = [record.to_run() for record in self.reference.unfinished(self.jobs)]
         assert self.store.unfinished(self.jobs) == unfinished
-        listed = self.store.jobs()
-        known = self.reference.jobs(to_ms(self.store.now()))
-        # A sharded store keeps its job list on another shard, which only a purge updates.
-        if self.store.sharded:
-            assert set(known) <= set(listed) <= set(self.jobs)
-        else:
-            assert listed == known
-        assert self.store.status(self.jobs) == [
-            self.reference.state(job).to_status(to_ms(self.store.now())) for job in self.jobs
-        ]
+        self._compare_job_list()
+        self._compare_statuses()
         for job, state in self.store.job_states(self.jobs, 0).items():
             metadata = self.reference.state(job).metadata
             assert state.metadata == metadata, f"{state.metadata} != {metadata}"
             assert state.unfinished == self.reference.state(job).unfinished  # Only the stored form shows a lapse.
         self.find(WHOLE_INDEXES)
+
+    def _compare_job_list(self) -> None:
+        """Assert that the same jobs are listed. A job may become forgettable during the call."""
+        before_ms = to_ms(self.store.now())
+        listed = self.store.jobs()
+        times_ms = self._times_since(before_ms)
+        # A sharded store keeps its job list on another shard, which only a purge updates.
+        if self.store.sharded:
+            assert set(self.reference.jobs(times_ms[-1])) <= set(listed) <= set(self.jobs)
+        else:
+            assert any(listed == self.reference.jobs(now_ms) for now_ms in times_ms), f"wrong jobs: {listed}"
+
+    def _compare_statuses(self) -> None:
+        """Assert that the statuses agree. A pause may end during the call."""
+        before_ms = to_ms(self.store.now())
+        statuses = self.store.status(self.jobs)
+        times_ms = self._times_since(before_ms)
+        for job, status in zip(self.jobs, statuses, strict=True):
+            state = self.reference.state(job)
+            assert any(status == state.to_status(now_ms) for now_ms in times_ms), f"wrong status: {status} for {state}"
+
+    def _times_since(self, before_ms: int) -> range:
+        """Return each millisecond at which the store may have executed a call that has just returned."""
+        first_ms, last_ms = sorted((before_ms, to_ms(self.store.now())))  # Two readings can be rounded differently.
+        return range(first_ms, last_ms + 1)
 
     def _changed_at(self, before: datetime, previous: Run | None, run: Run | None) -> datetime:
         """Infer the time of a finish or release from the stored run. It is irrelevant if nothing changed."""
