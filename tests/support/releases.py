@@ -20,7 +20,8 @@ RELEASE_0_8 = "62eb3865"
 RELEASE_0_9 = "5e1f780a"
 RELEASE_1_0 = "4620bcec"
 RELEASE_1_1 = "4f20e768"
-PREVIOUS_RELEASE = RELEASE_1_1
+RELEASE_1_2 = "eb4a55f4"
+PREVIOUS_RELEASE = RELEASE_1_2
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -35,6 +36,7 @@ RELEASES = (
     RELEASE_0_9,
     RELEASE_1_0,
     RELEASE_1_1,
+    RELEASE_1_2,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 
