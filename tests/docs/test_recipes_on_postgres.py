@@ -139,7 +139,7 @@ def test_django_saves_an_order_whose_job_cannot_be_stored(project):
         project.write("settings.py", f"DATABASES = {{'default': {database}}}\nLEASELIB = {{'DATABASE': 'default'}}\n")
         project.append("settings.py", "INSTALLED_APPS = ['leaselib.integrations.django']")
         project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
-        project.write("shop/checkout.py", pages.example("django.md", "def check_out"))
+        project.write("shop/checkout.py", pages.example("transactions.md", "def check_out"))
         project.write("checks.py", CHECK_OUT_WITHOUT_PERMISSION)
         assert "Order 2 gets no receipt" in project.run("checks.py")
         assert server.sql("SELECT id FROM sale ORDER BY id") == [(1,), (2,)]

@@ -32,8 +32,8 @@ def setting(page, beginning):
     return next(span for span in pages.code_spans(pages.read(page)) if span.startswith(beginning))
 
 
-GEVENT_PATCH = f"from gevent import monkey\n{setting('deployment.md', 'monkey.')}\n"
-FILES = {"uwsgi.ini": pages.example("deployment.md", "[uwsgi]", "ini")}
+GEVENT_PATCH = f"from gevent import monkey\n{setting('servers.md', 'monkey.')}\n"
+FILES = {"uwsgi.ini": pages.example("servers.md", "[uwsgi]", "ini")}
 ALL_EVENTS = (STOP, STOP_ALL, RELOAD, RECYCLING)
 ALL_STYLES = ("plain", "flask", "django")
 GUNICORN = f"gunicorn --bind 127.0.0.1:{{PORT}} --no-control-socket {setting('deployment.md', '--graceful-timeout ')}"

@@ -264,4 +264,4 @@ def test_check_notices_a_process_that_exits_at_once_on_ctrl_c(tmp_path):
 
 
 def test_every_server_in_the_manual_is_covered():
-    assert {"gunicorn"} < set(pages.table("deployment.md", "Server")) <= {host.row for host in HOSTS.values()}
+    assert {"gunicorn"} < set(pages.table("servers.md", "Server")) <= {host.row for host in HOSTS.values()}
