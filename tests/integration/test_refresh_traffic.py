@@ -48,6 +48,8 @@ def bytes_read(monkeypatch):
         return sum(sizes)
 
     monkeypatch.setattr(MemoryStore, "execute", counting_execute)
+    # Count the fields that hold a job's arguments too.
+    monkeypatch.setattr("leaselib._model.records._repr_without", lambda record, _: repr(record._asdict()))
     return measure
 
 

@@ -1,0 +1,33 @@
+"""Looks at leaselib's frames as an error reporter does."""
+
+import sys
+import traceback
+from collections.abc import Mapping
+
+SECRET = "reset-token-7f3a"
+
+
+def shows_in_repr(value):
+    return SECRET in repr(value)
+
+
+def shows_in_sentry(value):
+    """Return whether Sentry could show the secret. It lists the items of a container, whatever its `repr` is."""
+    if shows_in_repr(value):
+        return True
+    if isinstance(value, Mapping):
+        return any(map(shows_in_sentry, value.values()))
+    return isinstance(value, tuple | list | set) and any(map(shows_in_sentry, value))
+
+
+def leaking_variables(shows_secret=shows_in_sentry):
+    """Name the variables that show the secret, in leaselib's frames above the caller or in the current traceback."""
+    frames = [*traceback.walk_stack(sys._getframe()), *traceback.walk_tb(sys.exc_info()[2])]
+    ours = [frame for frame, _ in frames if frame.f_globals["__name__"].startswith("leaselib.")]
+    assert ours
+    return {
+        f"{frame.f_globals['__name__']}.{frame.f_code.co_name}: {name}"
+        for frame in ours
+        for name, value in frame.f_locals.items()
+        if shows_secret(value)
+    }
