@@ -1,5 +1,6 @@
-"""The manual's restore procedure, with a backup that was taken while a job was running."""
+"""The manual's procedures for a restore lose no work, and repeat none."""
 
+import re
 import shlex
 import shutil
 import sqlite3
@@ -75,9 +76,154 @@ def redis_store(folder):
 STORES = {"sqlite": sqlite_store, "postgres": postgres_store, "redis": redis_store}
 
 
+def section(heading):
+    return pages.read("stores.md").partition(f"# {heading}\n")[2].partition("\n#")[0]
+
+
+def run_command(command, **placeholders):
+    return main([placeholders.get(word, word) for word in shlex.split(command)[1:]])
+
+
+def run_section(heading, **placeholders):
+    """Run the commands in a section's code blocks, and return their exit codes."""
+    commands = re.findall(r"^ *(leaselib [a-z]+ [A-Za-z_:/.]+.*)$", section(heading), re.MULTILINE)
+    return [run_command(command, **placeholders) for command in commands]
+
+
+def run_span(heading, containing, **placeholders):
+    (command,) = (span for span in pages.code_spans(section(heading)) if containing in span)
+    assert run_command(command, **placeholders) == 0
+
+
 def follow_manual(containing, url):
-    for line in pages.example("stores.md", containing, "shell").splitlines():
-        assert main([url if word == "URL" else word for word in shlex.split(line)[1:]]) == 0
+    for command in pages.example("stores.md", containing, "shell").splitlines():
+        assert run_command(command, URL=url) == 0
+
+
+def count_ended_runs(store, job):
+    return sum(run.status != "running" for run in store.runs(job))
+
+
+class MailSite:
+    """A site whose mails are named after what happens to them around the backup."""
+
+    SENT = ("sent before", "sent since", "sent since, and expired", "new and sent")
+    WAITING = ("waiting", "waiting for a retry", "new and waiting", "new and waiting for a retry")
+
+    def __init__(self, url):
+        self.url = url
+        self.sent = []
+        self.names = {}
+        self.server_is_down = False
+
+    @contextmanager
+    def scheduler(self):
+        scheduler = Scheduler(self.url, jitter=0, poll_interval=0.1)
+
+        @scheduler.handler
+        def send(ctx, mail):
+            with ctx.retry_later(on=OSError, tries=3, delay="1h"):
+                if self.server_is_down:
+                    raise OSError
+                self.sent.append(mail)
+
+        with closing(scheduler.store):
+            yield scheduler
+
+    def enqueue(self, *mails):
+        with self.scheduler() as web:
+            for mail in mails:
+                self.names[mail] = web.enqueue("send", kwargs={"mail": mail}, delay="1d")
+
+    def delete(self, *mails):
+        with self.scheduler() as web:
+            for mail in mails:
+                assert web.delete_job(self.names[mail])
+
+    def work(self, *mails, server_is_down=False):
+        """Make those of these mails due that are waiting, and run a worker until it has tried them."""
+        self.server_is_down = server_is_down
+        with self.scheduler() as worker:
+            store = worker.store
+            jobs = [store.get_job(self.names[mail]) for mail in mails]
+            waiting = [job.name for job in jobs if job is not None and not job.finished]
+            earlier_runs = {name: count_ended_runs(store, name) for name in waiting}
+            for name in waiting:
+                store.reschedule(name, At(store.now() + timedelta(seconds=0.3)))
+            with worker:
+                until(lambda: all(count_ended_runs(store, name) > earlier_runs[name] for name in waiting), "the mails")
+
+    def live_through(self, back_up):
+        self.enqueue(
+            "sent before", "sent since", "sent since, and expired", "waiting", "waiting for a retry", "deleted"
+        )
+        self.work("sent before")
+        self.work("waiting for a retry", server_is_down=True)
+        back_up()
+        self.enqueue("new and sent", "new and waiting", "new and waiting for a retry")
+        self.work("sent since", "sent since, and expired", "new and sent")
+        self.work("new and waiting for a retry", server_is_down=True)
+        self.delete("deleted", "sent since, and expired")
+        assert sorted(self.sent) == sorted(self.SENT)
+
+    def send_the_rest(self):
+        self.work(*self.names)
+        return sorted(self.sent)
+
+
+def test_each_mail_is_sent_once_across_a_restore(cluster_store, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with STORES[cluster_store](tmp_path) as (url, back_up, restore):
+        site = MailSite(url)
+        site.live_through(back_up)
+
+        assert run_section("Before a restore", URL=url) == [0]
+        restore()
+        site.url = f"{url}?namespace=restored"
+        assert run_section("After a restore", URL=url, NEW_URL=site.url) == [0, 0, 0]
+
+        assert site.send_the_rest() == sorted(site.SENT + site.WAITING)
+
+
+def test_each_mail_is_sent_once_across_a_restore_without_an_export(cluster_store, tmp_path, capsys):
+    steps = "Restoring without an export"
+    with STORES[cluster_store](tmp_path) as (url, back_up, restore):
+        site = MailSite(url)
+        site.live_through(back_up)
+
+        restore()
+        follow_manual("cancel URL", url)
+        capsys.readouterr()
+        run_span(steps, "status", URL=url, NAME="send")
+        listed = re.findall(r'arguments {"mail": "(.*)"}', capsys.readouterr().out)
+        for mail in set(listed) - set(site.WAITING):
+            run_span(steps, "delete", URL=url, JOB=site.names[mail])
+        site.enqueue(*set(site.WAITING) - set(listed))
+        assert run_section(steps, URL=url) == [0]
+
+        assert site.send_the_rest() == sorted(site.SENT + site.WAITING)
+
+
+def test_deleted_mail_is_recovered_from_a_backup(cluster_store, tmp_path, monkeypatch, capsys):
+    steps = "Recovering deleted jobs"
+    monkeypatch.chdir(tmp_path)
+    backup_url = "sqlite:///elsewhere.db"
+
+    def back_up_and_restore_elsewhere():
+        assert main(["export", url, "--output", "copy.jsonl"]) == 0
+        assert main(["import", backup_url, "copy.jsonl"]) == 0
+
+    with STORES[cluster_store](tmp_path) as (url, _, _):
+        site = MailSite(url)
+        site.live_through(back_up_and_restore_elsewhere)
+
+        assert run_section(steps, URL=url, BACKUP_URL=backup_url) == [0, 0, 1, 0]
+        listed = re.findall(r'arguments {"mail": "(.*)"}', capsys.readouterr().out)
+        assert sorted(listed) == ["deleted", "sent since, and expired"]
+        site.delete("sent since, and expired")
+        run_span(steps, "resume", URL=url)
+
+        assert site.send_the_rest() == sorted([*site.SENT, *site.WAITING, "deleted"])
 
 
 def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_path):
@@ -125,7 +271,7 @@ def test_job_that_is_newer_than_the_backup_does_not_repeat_its_slot(tmp_path, re
             scheduler.add(lambda ctx: starts.append(ctx.job), At(slot), name=name, catch_up=catch_up)
         return scheduler
 
-    assert remedy is None or remedy in pages.read("stores.md").partition("To restore safely")[2].partition("\n## ")[0]
+    assert remedy is None or remedy in section("Restoring without an export")
     with sqlite_store(tmp_path) as (url, back_up, restore), closing(open_store(url)) as store:
         slot = store.now()
         back_up()
