@@ -132,11 +132,13 @@ def to_store_error(error: Exception, masked_url: str) -> StoreError:
 
 
 def how_to_free_memory() -> str:
-    """Return the remedies for a server that is full or nearly so. None of them loses a waiting job."""
+    """Return the remedies for a server that is full or nearly so. The command loses no waiting job."""
     return (
-        "Increase maxmemory or the size of your plan, or delete the enqueued jobs that have succeeded with "
-        f"{suggest_command('delete --finished')}. To store less from now on, shorten retention or history_size, as in "
-        "@scheduler.handler(retention='1d')."
+        "Increase maxmemory or the size of your plan, or delete finished jobs. "
+        f"{suggest_command('delete --finished')} deletes only those from enqueue() that have succeeded. "
+        "Jobs from put_job() or put_jobs() run again if you delete them and then put them again, so follow "
+        '"When Redis fills up" in the manual. '
+        "To keep new jobs for less time, pass a shorter retention to enqueue(), put_job() or StoredJob."
     )
 
 
