@@ -1,8 +1,8 @@
-"""Split items into batches, as `itertools.batched` does from Python 3.12."""
+"""Split items into batches."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import TypeVar
 
@@ -10,7 +10,22 @@ T = TypeVar("T")
 
 
 def batched(items: Iterable[T], size: int) -> Iterator[tuple[T, ...]]:
-    """Split items lazily into consecutive groups of at most `size`."""
+    """Split items lazily into consecutive groups of at most `size`, as `itertools.batched` does from Python 3.12."""
     iterator = iter(items)
     while batch := tuple(islice(iterator, size)):
+        yield batch
+
+
+def batched_by_bytes(items: Iterable[T], size: int, max_bytes: int, bytes_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Split items lazily into groups of at most `size` items and `max_bytes`. A larger item is a group of its own."""
+    batch: list[T] = []
+    batch_bytes = 0
+    for item in items:
+        item_bytes = bytes_of(item)
+        if batch and (len(batch) == size or batch_bytes + item_bytes > max_bytes):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(item)
+        batch_bytes += item_bytes
+    if batch:
         yield batch

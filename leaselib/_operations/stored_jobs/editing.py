@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -17,7 +18,7 @@ from leaselib._model.slots import schedule_text_of
 from leaselib._operations.action import default_actor
 from leaselib._operations.pause_plans import plan_own_pause, plan_resume
 from leaselib._operations.settling import Settler, log_warnings
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, is_locked
+from leaselib._operations.storage import BYTES_PER_BATCH, JOBS_PER_QUERY, Storage, is_locked
 from leaselib._operations.stored_jobs import put_planning
 from leaselib._operations.stored_jobs.deleting import Deletion
 from leaselib._operations.stored_jobs.open_transactions import can_outrun_commit, warn_if_in_transaction
@@ -80,6 +81,10 @@ class Put:
         put = cls(store, **put_arguments(job))
         put._is_copy_of_paused_job = isinstance(job, StoredJob) and job.paused and not job.paused_by_handler
         return put
+
+    def request_bytes(self) -> int:
+        """Return the size of the definition in a request, which holds it as a string inside JSON."""
+        return len(json.dumps(self._definition.encode()))
 
     def plan(self, settler: Settler, state: JobState, now_ms: int, *, in_transaction: bool) -> Change | None:
         """Return the change of a job whose record has been read, if any."""
@@ -197,15 +202,18 @@ class StoredJobs:
     def _validated_batches(self, jobs: Iterable[PutArguments]) -> Iterator[dict[str, Put]]:
         """Yield batches in which no name occurs twice, so that the last definition of a name wins."""
         batch: dict[str, Put] = {}
-        sent = 0
+        sent = batch_bytes = 0
         try:
             for job in jobs:
                 put = Put.of_item(self._store, job)
-                if len(batch) == JOBS_PER_QUERY or put.name in batch:
+                put_bytes = put.request_bytes()
+                is_full = len(batch) == JOBS_PER_QUERY or batch_bytes + put_bytes > BYTES_PER_BATCH
+                if is_full or put.name in batch:
                     yield batch
                     sent += len(batch)
-                    batch = {}
+                    batch, batch_bytes = {}, 0
                 batch[put.name] = put
+                batch_bytes += put_bytes
         except ConfigurationError as error:
             done = f"The first {sent} jobs have been put" if sent else "No job has been put"
             raise ConfigurationError(f"The job at index {sent + len(batch)} is invalid. {done}. {error}") from None

@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from leaselib._operations.outages import RESTART_MS
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import BYTES_PER_BATCH, Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
 from leaselib._util import clock
+from leaselib._util.batching import batched_by_bytes
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 
@@ -45,7 +46,10 @@ class _Progress:
 
     def next_batch(self) -> Sequence[CommittedJob]:
         goes_alone = self.earlier_jobs + self.stored < UNBATCHED_JOBS
-        return self.jobs[self.stored : self.stored + (1 if goes_alone else BATCH_SIZE)]
+        if goes_alone:
+            return self.jobs[self.stored : self.stored + 1]
+        jobs = self.jobs[self.stored : self.stored + BATCH_SIZE]
+        return next(batched_by_bytes(jobs, BATCH_SIZE, BYTES_PER_BATCH, lambda job: job.put.request_bytes()), [])
 
     def describe_rest(self) -> str:
         """Name the next jobs, which include all that may have been sent. The text is empty if all are stored."""

@@ -100,6 +100,15 @@ def test_import_takes_few_round_trips(scheduler, savepoint):
     assert stored_rows(scheduler) == list(range(500))
 
 
+def test_large_jobs_go_in_smaller_batches(scheduler):
+    counting = mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch)
+    with counting as send, transaction.atomic():
+        for row in range(80):
+            scheduler.enqueue("mail", kwargs={"row": row, "text": "x" * 14_000})
+    assert 200_000 < max(len(repr(call.args[0])) for call in send.call_args_list) < 300_000
+    assert stored_rows(scheduler) == list(range(80))
+
+
 def test_jobs_between_the_sites_callbacks_share_a_batch(scheduler):
     counting = mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch)
     with counting as send, transaction.atomic():

@@ -1,0 +1,46 @@
+"""Many large jobs are written in requests of a limited size. `django_enqueue_commits.py` has those of a commit."""
+
+from unittest import mock
+
+import pytest
+
+from leaselib import At, ConfigurationError, MemoryStore
+from tests.support.transfer import export, load
+
+LATER = At("2100-01-01T00:00Z")
+COUNT = 52
+MAX_REQUEST_BYTES = 600_000
+"""This includes the escaping that `repr` adds, as a request to Redis does."""
+TEXTS = {"plain": "x" * 16_000, "quotes": '"' * 8_000, "emoji": "\N{ENVELOPE WITH DOWNWARDS ARROW ABOVE}" * 4_000}
+
+
+def invoices(text):
+    for number in range(COUNT):
+        yield {"name": f"invoice:{number}", "handler": "mail", "schedule": LATER, "kwargs": {"text": text}}
+
+
+def put_invoices(store, text):
+    return store.put_jobs(invoices(text))
+
+
+def import_invoices(store, text):
+    source = MemoryStore()
+    source.put_jobs(invoices(text))
+    return load(store, export(source)).imported
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("write", [put_invoices, import_invoices])
+@pytest.mark.parametrize("kind", ["plain", *(pytest.param(k, marks=pytest.mark.release) for k in ("quotes", "emoji"))])
+def test_large_jobs_are_split_into_small_requests(store, write, kind):
+    with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
+        assert write(store, TEXTS[kind]) == COUNT
+    assert max(len(repr(call.args[0])) for call in send.call_args_list) < MAX_REQUEST_BYTES
+    assert [job.kwargs["text"] == TEXTS[kind] for job in store.find_jobs()] == [True] * COUNT
+
+
+def test_error_counts_the_large_jobs_that_have_been_put():
+    store = MemoryStore()
+    with pytest.raises(ConfigurationError) as raised:
+        store.put_jobs([*invoices(TEXTS["plain"]), ("invalid", "mail", None)])
+    assert f"index {COUNT} is invalid. The first {len(store.jobs())} jobs have been put" in str(raised.value)
