@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._at import At
 from leaselib.schedules._base import Schedule
+from leaselib.schedules._calendar import split_fields
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._cron_fields import ALL_DAYS, ALL_WEEKDAYS, CronFields
 from leaselib.schedules._cron_parse import parse
@@ -18,6 +19,7 @@ from leaselib.schedules._explain import explain_schedule
 _FRIDAY = 5
 _DATE_COLUMNS = 3
 _COMMON_YEAR = 2001
+_TIME_FIELD_SIZES = {"second": 60, "minute": 60, "hour": 24}
 
 
 def schedule_warnings(schedule: Schedule) -> list[str]:
@@ -28,12 +30,13 @@ def schedule_warnings(schedule: Schedule) -> list[str]:
 
 
 def _expression_warnings(schedule: Cron) -> list[str]:
-    if schedule._has_calendar_fields or schedule.expression.startswith("@"):
+    if schedule.expression.startswith("@"):
         return []
-    return [
-        f"Cron expression {schedule.expression!r} is due {explain_schedule(schedule)}. {advice}"
-        for advice in _advice(schedule.expression.split(), schedule._fields)
-    ]
+    if schedule._has_calendar_fields:
+        advice = _step_advice(split_fields(schedule.expression))
+    else:
+        advice = _advice(schedule.expression.split(), schedule._fields)
+    return [f"Cron expression {schedule.expression!r} is due {explain_schedule(schedule)}. {text}" for text in advice]
 
 
 def _short_month_warnings(schedule: Cron) -> list[str]:
@@ -69,11 +72,17 @@ def _advice(columns: list[str], fields: CronFields) -> Iterator[str]:
     if len(columns) == 6 and _has_seconds_last(columns):
         yield "With six fields, the first is the second and the last is the weekday. Move the seconds to the front."
         return
-    units = [("second", 60), ("minute", 60), ("hour", 24)][6 - len(columns) :]
+    units = list(_TIME_FIELD_SIZES)[6 - len(columns) :]
     if count := min(_count_forgotten_fields(columns), len(units)):
         once = " ".join(["0"] * count + columns[count:])
-        yield f"The leading * matches every {units[0][0]}. Write {once!r} to run once, or 0-59 for the * to confirm it."
-    for (unit, size), column in zip(units, columns, strict=False):
+        yield f"The leading * matches every {units[0]}. Write {once!r} to run once, or */1 for the * to confirm it."
+    yield from _step_advice(dict(zip(units, columns, strict=False)))
+
+
+def _step_advice(columns: dict[str, str]) -> Iterator[str]:
+    """Warn about a step such as `*/45`, whose gaps are 45 and 15 minutes. The keys are the names of the fields."""
+    for unit, size in _TIME_FIELD_SIZES.items():
+        column = columns.get(unit, "")
         step = re.fullmatch(r"\*/(\d+)", column)
         if step and size / 2 < int(step[1]) < size:
             yield f"The step {column} restarts at {unit} 0. For equal gaps, use every({unit}s={step[1]})."

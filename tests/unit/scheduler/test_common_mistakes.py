@@ -99,8 +99,8 @@ def test_coroutine_function_gets_advice_for_the_applications_loop(scheduler):
         ({"expression": "0 9 * * 1/2"}, "reaches Sunday. Write 1,3,5, or 1,3,5,7 with Sunday."),
         ({"expression": "0 22-2/2 * * *"}, "wraps around. List the values."),
         ({"expression": "*/90 * * * *"}, "a longer interval instead, use every()."),
-        ({"hour": "*/30"}, "only the first value, so write 0 "),
-        ({"expression": "0 0 5-20/40 * *"}, "only the first value, so write 5 "),
+        ({"hour": "*/30"}, "*/30 matches only its first value. In its place, write */24 "),
+        ({"expression": "0 0 5-20/40 * *"}, "only its first value. In its place, write 5 "),
     ],
 )
 def test_ambiguous_cron_field_says_what_to_write(arguments, advice):
