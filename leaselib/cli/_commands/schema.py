@@ -26,7 +26,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     # Import these here, so that the other commands start faster.
     from leaselib.stores.postgres import PostgresStore, grants_sql
 
-    store = PostgresStore(args.url)
+    store = args.given_store if isinstance(args.given_store, PostgresStore) else PostgresStore(args.url)
     if args.read_only and args.grant is None:
         raise ConfigurationError("--read-only requires --grant ROLE.")
     print(store._schema_sql().rstrip())
