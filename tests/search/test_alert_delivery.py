@@ -50,18 +50,13 @@ class Call(NamedTuple):
 class Site:
     """Runs one process after another, each as `AlertDelivery` and `Scheduler.stop` would."""
 
-    def __init__(self, seed, monkeypatch):
-        rng = random.Random(seed)
-        self.reply_s = rng.choice([0.001, 0.1, 0.6, 0.6, 1.3])
-        self.jobs = [f"job-{number}" for number in range(rng.randint(1, 30))]
-        self.channels = []
-        for name in ["mail", "chat"][: rng.randint(1, 2)]:
-            self.channels.append(Channel(name, rng.choice([0, 1, 3]), rng.choice([0, 0, 30, 300])))
-        self.stops_s = sorted(rng.sample(range(rng.randint(5, 30), FAILING_S, 40), rng.randint(0, 3)))
-        spread_s, interval_s = rng.choice([0, 10, 60]), rng.choice([5, 10, FAILING_S])
-        failures = []
-        for job in self.jobs:
-            failures += [(at_s, job) for at_s in range(2 + rng.randint(0, spread_s), FAILING_S, interval_s)]
+    def __init__(self, monkeypatch, failures, channels, reply_s, stops_s, stop_timeout_s=STOP_TIMEOUT_S):
+        """Take the failures as pairs of a time and a job."""
+        self.jobs = list(dict.fromkeys(job for _, job in failures))
+        self.channels = channels
+        self.reply_s = reply_s
+        self.stops_s = stops_s
+        self._stop_timeout_s = stop_timeout_s
         self._failures = deque(sorted(failures))
 
         self.first_failure_s = {}
@@ -75,7 +70,6 @@ class Site:
         self._execute = self._records.store.send_batch
         monkeypatch.setattr(self._records.store, "send_batch", self._send_slowly)
         monkeypatch.setattr(clock.SYSTEM, "boot_ns", lambda: self._records.wall_ms() * 10**6)
-        monkeypatch.setattr("leaselib._util.randomness.SYSTEM.uniform", rng.uniform)
 
     def __repr__(self):
         return f"{len(self.jobs)} jobs, replies of {self.reply_s} s, stops at {self.stops_s}, {self.channels}"
@@ -86,7 +80,7 @@ class Site:
 
     @property
     def _has_exited(self):
-        return self.now_s > self._stop_s + STOP_TIMEOUT_S
+        return self.now_s > self._stop_s + self._stop_timeout_s
 
     def run_process(self, stop_s):
         """Start an instance, stop it at this time, and return when its process exits."""
@@ -94,7 +88,14 @@ class Site:
         for channel in self.channels:
             listeners.add_alert(partial(self._call, channel))
         wall_ms = self._records.wall_ms
-        self._alerts = Alerts(listeners, self._records.store, wall_ms, wall_ms(), own_names=lambda: self.jobs)
+        self._alerts = Alerts(
+            listeners,
+            self._records.store,
+            wall_ms,
+            wall_ms(),
+            own_names=lambda: self.jobs,
+            has_queued_events=lambda: bool(self._queue),
+        )
         self._alerts.resume()
         self._stop_s = stop_s
         self._queue.clear()
@@ -118,7 +119,7 @@ class Site:
         end_s = self.now_s + max(0.001, seconds)
         if self.now_s < self._stop_s <= end_s:
             self._records.now = START + timedelta(seconds=self._stop_s)
-            self._alerts.hurry(STOP_TIMEOUT_S * 1000 // 2)
+            self._alerts.hurry(self._stop_timeout_s * 1000 // 2)
         self._records.now = now = START + timedelta(seconds=end_s)
         while self._failures and self._failures[0][0] <= min(self.now_s, self._stop_s):
             _, job = self._failures.popleft()
@@ -146,6 +147,22 @@ class Site:
         """Return when a channel delivered alerts with these subjects."""
         calls = [call for call in self.calls if call.channel == channel and call.has_arrived]
         return [call.at_s for call in calls if call.subject in subjects]
+
+
+def random_site(seed, monkeypatch):
+    rng = random.Random(seed)
+    reply_s = rng.choice([0.001, 0.1, 0.6, 0.6, 1.3])
+    jobs = [f"job-{number}" for number in range(rng.randint(1, 30))]
+    channels = []
+    for name in ["mail", "chat"][: rng.randint(1, 2)]:
+        channels.append(Channel(name, rng.choice([0, 1, 3]), rng.choice([0, 0, 30, 300])))
+    stops_s = sorted(rng.sample(range(rng.randint(5, 30), FAILING_S, 40), rng.randint(0, 3)))
+    spread_s, interval_s = rng.choice([0, 10, 60]), rng.choice([5, 10, FAILING_S])
+    failures = []
+    for job in jobs:
+        failures += [(at_s, job) for at_s in range(2 + rng.randint(0, spread_s), FAILING_S, interval_s)]
+    monkeypatch.setattr("leaselib._util.randomness.SYSTEM.uniform", rng.uniform)
+    return Site(monkeypatch, failures, channels, reply_s, stops_s)
 
 
 def find_lost(site):
@@ -181,9 +198,21 @@ def find_repeated(site):
 @pytest.mark.parametrize("seed", release_except(range(60), *range(8)))
 def test_each_channel_reports_each_failing_job_in_time(seed, monkeypatch, caplog):
     caplog.set_level(logging.CRITICAL, "leaselib")
-    site = Site(seed, monkeypatch)
+    site = random_site(seed, monkeypatch)
     for stop_s in [*site.stops_s, 3 * HOUR_S]:
         site.run_process(stop_s)
     assert len(site.first_failure_s) == len(site.jobs)
     problems = [*find_lost(site), *find_starved(site), *find_repeated(site)]
     assert not problems, f"{problems[0]} ({site})"
+
+
+@pytest.mark.parametrize("stop_s", release_except(range(8, 48, 2), 10, 16, 24))
+@pytest.mark.parametrize("reply_s", release_except([1.3, 3, 4], 3))
+@pytest.mark.parametrize("call_s", release_except([1, 3], 3))
+def test_stop_on_a_slow_store_does_not_spend_its_time_on_saved_alerts(stop_s, reply_s, call_s, monkeypatch):
+    failures = [(2, "report"), (2, "backup"), (2, "cleanup"), (stop_s, "billing")]
+    site = Site(monkeypatch, failures, [Channel("mail", call_s, 0)], reply_s, [stop_s], stop_timeout_s=10)
+    site.run_process(stop_s)
+    site.run_process(HOUR_S)
+    assert len(site.first_failure_s) == len(failures)
+    assert not [*find_lost(site), *find_repeated(site)]

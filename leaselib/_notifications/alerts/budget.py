@@ -31,6 +31,11 @@ class StoreBudget:
         self._patience = Patience()
         self._is_saving = False
 
+    @property
+    def has_stop_begun(self) -> bool:
+        """Whether `hurry` has been called."""
+        return self._stop_began_ms is not None
+
     def hurry(self, half_ms: int) -> None:
         """Note that a stop ends after twice this time. Any thread may call."""
         now_ms = self._boot_ms()

@@ -94,7 +94,11 @@ class Outbox:
             self._save_changes()
         finally:
             self.sync_ms = None
-        return not self._unsaved()
+        return not self.unsaved()
+
+    def unsaved(self) -> list[Pending]:
+        """Return the alerts that would be lost if this process ended now."""
+        return [pending for pending in self.pending.values() if not pending.is_saved and not pending.alert.is_repeated]
 
     def move_to_summary(self, pending: Pending, unsent: Mapping[str, Alert]) -> bool:
         """Merge an alert into its kind's summary and return True, if too many others were sent or are in `unsent`."""
@@ -133,13 +137,10 @@ class Outbox:
             pending.due_ms = min(pending.due_ms, self._first_due_ms(alert))
             pending.is_delayed = False
 
-    def _unsaved(self) -> list[Pending]:
-        return [pending for pending in self.pending.values() if not pending.is_saved and not pending.alert.is_repeated]
-
     def _save_changes(self) -> None:
         with self._ledger.one_batch():
-            for pending in self._unsaved():
+            for pending in self.unsaved():
                 if not self.move_to_summary(pending, self._ledger.unsent):
                     self._ledger.save(pending.key, pending.alert)
-        for pending in self._unsaved():
+        for pending in self.unsaved():
             pending.is_saved = self._ledger.has_stored_all
