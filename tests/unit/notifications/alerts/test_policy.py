@@ -243,6 +243,15 @@ def test_alert_names_every_instance_with_a_hung_call_of_its_job(scripted, instan
     assert "may still do the work: a, b." in instance.texts[0]
 
 
+def test_hang_alert_warns_of_the_instances_that_have_not_reported_yet(scripted, instance):
+    scripted.register("own")
+    scripted.start("a", hung_calls=(("own", 0),))
+    scripted.start("b")
+    instance.emit("lost", reason="timeout")
+    instance.wait(0)
+    assert "may still do the work: a. Other instances may have a hung call too, now or later" in instance.texts[0]
+
+
 def test_delayed_alert_does_not_advise_on_a_hang_that_has_ended(scripted, instance):
     instance.mail_is_down = True
     for name in ("remind:stuck", "remind:ended"):
