@@ -82,6 +82,7 @@ def download_export(_request: HttpRequest, name: str) -> FileResponse:
     return FileResponse(io.BytesIO(content), content_type="text/csv", as_attachment=True, filename="reminders.csv")
 
 
+@transaction.non_atomic_requests
 def jobs_dashboard(request: HttpRequest) -> HttpResponse:
     """Ask for a password. To use the admin's login, route to `staff_member_required(dashboard())` instead."""
     password = os.environ.get("DASHBOARD_PASSWORD")

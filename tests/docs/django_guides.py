@@ -1,0 +1,124 @@
+"""Django tests of the guides' examples. test_django_guides.py runs this file in a project that it builds from them."""
+
+import re
+from datetime import datetime, timedelta, timezone
+from unittest import mock
+
+import pytest
+from django.contrib.auth.models import User
+from django.core import mail
+from django.db import transaction
+from django.test import TestCase, TransactionTestCase
+from shop.models import Report
+from shop.repair import store_again
+from shop.testing import EagerTestCase
+
+from leaselib import Cron, StoreError
+from leaselib._operations.stored_jobs.editing import StoredJobs
+from leaselib.integrations.django import scheduler
+from leaselib.testing import Simulation
+
+ANN = {"name": "ann", "email": "ann@example.com"}
+
+
+def recipients():
+    return [address for message in mail.outbox for address in message.to]
+
+
+class ViewTest(TestCase):
+    def test_view_leaves_the_mail_to_a_job(self):
+        self.client.force_login(User.objects.create_user("ann", "ann@example.com"))
+        with Simulation(scheduler, "send_welcome") as simulation:
+            self.client.post("/resend/")
+            assert recipients() == []
+            simulation.advance(minutes=1)
+        assert recipients() == ["ann@example.com"]
+
+
+class EagerTest(EagerTestCase):
+    def test_mail_is_sent_during_the_request(self):
+        self.client.post("/sign-up/", ANN)
+        assert recipients() == ["ann@example.com"]
+
+    def test_job_runs_despite_a_later_rollback(self):
+        with transaction.atomic():
+            self.client.post("/sign-up/", ANN)
+            transaction.set_rollback(True)
+        assert recipients() == ["ann@example.com"]
+
+
+class TableTest(TestCase):
+    def setUp(self):
+        self.row = Report.objects.create(cron="30 * * * *")
+        self.job = f"table:{self.row.pk}"
+        self.simulation = self.enterContext(Simulation(scheduler, "load_schedules", "report", raise_errors=False))
+        self.simulation.advance(minutes=1)
+
+    def sent_in_an_hour(self):
+        mail.outbox.clear()
+        self.simulation.advance(hours=1)
+        return len(mail.outbox)
+
+    def test_jobs_follow_their_rows(self):
+        assert self.sent_in_an_hour() == 1
+        Report.objects.update(cron="10,20 * * * *")
+        assert self.sent_in_an_hour() == 2
+        Report.objects.update(enabled=False)
+        assert self.sent_in_an_hour() == 0
+
+    def test_pause_survives(self):
+        scheduler.pause(self.job)
+        assert self.sent_in_an_hour() == 0
+
+    def test_reschedule_is_overwritten(self):
+        scheduler.reschedule(self.job, Cron("10,20 * * * *"))
+        assert self.sent_in_an_hour() == 1
+
+    def test_deleted_row_takes_only_its_own_job_along(self):
+        enqueued = scheduler.enqueue("report", kwargs={"pk": self.row.pk}, delay=timedelta(days=1))
+        self.row.delete()
+        self.simulation.advance(minutes=1)
+        assert [job.name for job in scheduler.find_jobs()] == [enqueued]
+
+    def test_invalid_row_blocks_the_later_ones(self):
+        Report.objects.bulk_create([Report(cron="never"), Report(cron="0 * * * *")])
+        self.simulation.advance(minutes=1)
+        assert scheduler.view("load_schedules").state == "failed"
+        assert [job.name for job in scheduler.find_jobs()] == [self.job]
+
+
+class FailedBatchTest(TransactionTestCase):
+    def check_that_each_user_gets_one_mail(self, is_executed):
+        users = User.objects.bulk_create(User(username=number, email=f"{number}@example.com") for number in range(115))
+        real_put = StoredJobs.put
+
+        def time_out_in_a_batch(jobs, *puts):
+            if len(puts) == 1:
+                return real_put(jobs, *puts)
+            if is_executed:
+                real_put(jobs, *puts)
+            raise StoreError("The request timed out.", transient=False)
+
+        with Simulation(scheduler, "send_welcome", at=datetime.now(timezone.utc)) as simulation:
+            with (
+                mock.patch.object(StoredJobs, "put", time_out_in_a_batch),
+                pytest.raises(StoreError) as raised,
+                transaction.atomic(),
+            ):
+                calls = {scheduler.enqueue("send_welcome", kwargs={"user_id": user.id}): user for user in users}
+            simulation.advance(minutes=1)
+            assert len(recipients()) == (110 if is_executed else 10)
+
+            named = re.findall(r"'(send_welcome:\w+)'", str(raised.value))
+            for name in named:
+                store_again(name, "send_welcome", {"user_id": calls[name].id})
+            for user in users[users.index(calls[named[-1]]) + 1 :]:
+                scheduler.enqueue("send_welcome", kwargs={"user_id": user.id})
+            simulation.advance(minutes=1)
+        assert sorted(recipients()) == sorted(user.email for user in users)
+
+    def test_batch_that_the_store_executed(self):
+        self.check_that_each_user_gets_one_mail(is_executed=True)
+
+    def test_batch_that_never_arrived(self):
+        self.check_that_each_user_gets_one_mail(is_executed=False)

@@ -1,0 +1,66 @@
+"""The guides' examples for Django work together in a new project."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.docs import pages
+from tests.support.example_projects import DjangoExample
+
+pytestmark = [pytest.mark.slow, pytest.mark.system]
+
+EXAMPLES = [
+    ("stored-jobs.md", "def send_welcome"),
+    ("stored-jobs.md", "def sign_up"),
+    ("stored-jobs.md", "class SignUpTest"),
+    ("django.md", "def resend_welcome"),
+    ("recipes.md", "def load_schedules"),
+    ("testing.md", "class EagerTestCase"),
+    ("transactions.md", "def store_again"),
+]
+MODELS = """
+from django.core.mail import send_mail
+from django.db import models
+
+class Report(models.Model):
+    cron = models.TextField()
+    enabled = models.BooleanField(default=True)
+
+    def send(self):
+        send_mail("Report", "", None, ["ops@example.com"])
+"""
+URLS = """
+from django.urls import path
+from shop import views
+
+urlpatterns = [path("sign-up/", views.sign_up), path("resend/", views.resend_welcome)]
+"""
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="TestCase.enterContext() is new in Python 3.11.")
+def test_examples_pass_their_tests(project):
+    project.run("django", "startproject", "website", ".")
+    project.append("website/settings.py", pages.example("django.md", "INSTALLED_APPS"))
+    project.write("website/urls.py", URLS)
+    project.write("shop/__init__.py", "")
+    project.write("shop/models.py", MODELS)
+    for page, containing in EXAMPLES:
+        block = pages.example(page, containing)
+        project.append(pages.file_name(block), block)
+    project.write("shop/test_guides.py", Path(__file__).with_name("django_guides.py").read_text("utf-8"))
+    project.run("manage.py", "migrate")  # The table of schedules does not exist.
+    assert "Ran 11 tests" in project.run("manage.py", "test", "shop")
+
+
+VIEWS_THAT_READ_THE_STORE = """
+from django.urls import resolve
+
+for path in ("/exports/name", "/exports/name/reminders.csv", "/jobs/"):
+    assert getattr(resolve(path).func, "_non_atomic_requests", None) == {"default"}, path
+"""
+
+
+@pytest.mark.release
+def test_example_project_reads_the_store_outside_atomic_requests(tmp_path):
+    DjangoExample(tmp_path / "project").run("manage.py", "shell", "-c", VIEWS_THAT_READ_THE_STORE)
