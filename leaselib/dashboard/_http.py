@@ -34,7 +34,9 @@ class Request:
         self.method: str = environ["REQUEST_METHOD"]
         self.path: str = environ.get("PATH_INFO", "")
         self.route = self.path.rpartition("/")[2]  # Only the last segment counts, so that any prefix works.
-        self.query = _parse_fields(environ.get("QUERY_STRING", ""))
+        query = environ.get("QUERY_STRING", "")
+        self.is_too_long = len(query) > MAX_FORM_BYTES
+        self.query = {} if self.is_too_long else _parse_fields(query)
         self.hostname = re.sub(r":[0-9]+\Z", "", environ.get("HTTP_HOST", "").lower())
 
     def read_form(self) -> dict[str, str]:
@@ -78,7 +80,7 @@ def parse_int(text: str) -> int | None:
 
 def _parse_fields(text: str) -> dict[str, str]:
     try:
-        pairs = parse_qsl(text[:MAX_FORM_BYTES], keep_blank_values=True, max_num_fields=MAX_FORM_FIELDS)
+        pairs = parse_qsl(text, keep_blank_values=True, max_num_fields=MAX_FORM_FIELDS)
     except ValueError:  # There are too many fields.
         return {}
     return dict(pairs)
