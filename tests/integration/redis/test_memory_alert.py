@@ -2,11 +2,15 @@
 
 import re
 import shlex
+from datetime import timedelta
 
 import pytest
 
-from leaselib import Scheduler, StoreError
-from leaselib.cli import main
+from leaselib import At, Scheduler, StoredJob, StoreError
+from leaselib.cli import main, run_command
+from leaselib.stores.redis._errors import how_to_free_memory
+from leaselib.testing import Simulation
+from tests.docs import pages
 from tests.support import stored_runs
 from tests.support.waiting import until
 
@@ -18,16 +22,35 @@ def fill(admin, key="ballast"):
     admin.config_set("maxmemory", round(admin.info("memory")["used_memory"] / 0.94))
 
 
-def test_instance_sends_an_alert(primary, connect, caplog):
-    fill(primary.client())
-    scheduler, alerts = Scheduler(connect(primary.url())), []
+def wait_for_alert(store):
+    scheduler, alerts = Scheduler(store), []
     scheduler.every(hours=1, name="sync")(lambda: None)
     scheduler.on_problem(lambda subject, text: alerts.append((subject, text)))
     with scheduler:
         engine = scheduler._internals.launcher.runtime
         with engine.lock:
             engine.start_overdue_scan()
-        ((subject, text),) = until(lambda: alerts)
+        (alert,) = until(lambda: alerts)
+    return alert
+
+
+def add_mails(store, origin):
+    """Store three mails that have been sent, and one that waits."""
+    scheduler, now = Scheduler(store), store.now()
+    if origin == "enqueue":
+        sent, waiting = [scheduler.enqueue("mail") for _ in range(3)], scheduler.enqueue("mail", delay="1d")
+    else:
+        sent, waiting = [f"newsletter:2027-01-04:{user}" for user in range(3)], "newsletter:2027-01-11:0"
+        scheduler.put_jobs((name, "mail", At(now)) for name in sent)
+        scheduler.put_job(waiting, "mail", At(now + timedelta(days=7)))
+    for name in sent:
+        stored_runs.run(store, name)
+    return waiting
+
+
+def test_instance_sends_an_alert(primary, connect, caplog):
+    fill(primary.client())
+    subject, text = wait_for_alert(connect(primary.url()))
     assert subject == "The job store is nearly full"
     assert "--finished" in text
     assert caplog.text.count(subject) == 1
@@ -74,3 +97,37 @@ def test_advice_of_a_full_server_keeps_the_waiting_jobs(server, store):
     assert main([*shlex.split(command), "--yes"]) == 0
     assert store.get_job(sent) is None
     assert store.get_job(waiting) is not None
+
+
+@pytest.mark.parametrize("origin", ["enqueue", "put_jobs"])
+def test_alert_leads_to_a_command_that_deletes_only_the_sent_mails(server, store, origin):
+    waiting = add_mails(store, origin)
+    fill(server.client())
+    _, text = wait_for_alert(store)
+    commands = re.findall("`leaselib (.+?)`", text)
+    if not commands:
+        heading = re.search('"(.+)" in the manual', text)[1]
+        section = pages.read("redis.md").split(f"## {heading}\n")[1].split("\n## ")[0]
+        commands = re.findall(f"leaselib (.+) # .*{origin}", section)
+    (command,) = commands
+    subcommand, _, *options = shlex.split(command)
+    server.client().config_set("maxmemory", 1)
+    assert run_command([subcommand, *options, "--yes"], server.url(), store) == 0
+    assert [job.name for job in store.find_jobs(handler="mail")] == [waiting]
+
+
+@pytest.mark.parametrize("origin", ["enqueue", "put_job", "StoredJob"])
+def test_advised_retention_shortens_the_life_of_each_kind_of_job(origin):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail")(lambda: None)
+    assert re.search(rf"retention to .*\b{origin}", how_to_free_memory())
+    with Simulation(scheduler) as simulation:
+        name = "mail:1"
+        if origin == "enqueue":
+            name = scheduler.enqueue("mail", retention="1d")
+        elif origin == "put_job":
+            scheduler.put_job(name, "mail", At(simulation.now), retention="1d")
+        else:
+            scheduler.put_jobs([StoredJob(name, "mail", At(simulation.now), retention="1d")])
+        simulation.advance(minutes=1)
+        assert timedelta(hours=23) < scheduler.view(name).expires - simulation.now < timedelta(days=1)
