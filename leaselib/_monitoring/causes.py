@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from leaselib._model.fleet import count_workers
-from leaselib._monitoring import conditions
+from leaselib._monitoring import conditions, remedies
 from leaselib._monitoring.conditions import MissedSlots
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._util.clock import to_ms
@@ -33,20 +33,21 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
         return Cause(f"An instance with {subject} cannot run this job: {unrunnable}")
     if len(job.hung_instances) == len(running):
         names = ", ".join(sorted(instance.name for instance in running))
-        return Cause(f"Too many calls of {subject} are hung. Restart {names}.")
+        return Cause(f"Too many calls of {subject} are hung. Fix the cause, then restart {names}.")
     first_start = min(instance.since for instance in running)
     if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):
         return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")
     busy, total = count_workers(running)
     load = f"The instances with {subject} last reported using {busy} of their {total} threads."
     if busy >= total:
-        return Cause(f"It is waiting for a thread. {load} Raise max_workers or add instances.", waits_for_worker=True)
-    if busy and job.handler is not None:
-        advice = (
-            "If the handler sets its own max_workers, check whether its calls are slow or failing before you raise "
-            "that. Otherwise, the instances may be slow to reach the store."
+        return Cause(f"It is waiting for a thread. {load} {remedies.BACKLOG}", waits_for_worker=True)
+    if job.handler is not None:
+        text = (
+            "No instance started this run. If many jobs are due, it is behind a backlog, even if some threads look "
+            f"free between short jobs. {load} {remedies.BACKLOG} If few jobs are due, check the instances' connections "
+            f"to the store; {last.name} was last seen at {format_utc(last.seen)}."
         )
-        return Cause(f"No instance started this run. {load} {advice}", waits_for_worker=True)
+        return Cause(text, waits_for_worker=busy > 0)
     return Cause(
         f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "
         f"reach the store; {last.name} was last seen at {format_utc(last.seen)}."

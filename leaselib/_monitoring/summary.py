@@ -7,9 +7,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from leaselib._model import generated_names
 from leaselib._monitoring.display import describe_next_try
 from leaselib._monitoring.failures import cause_key, common_error
-from leaselib._monitoring.listing import JobCount
+from leaselib._monitoring.listing import SAMPLE_LIMIT, JobCount
 from leaselib._monitoring.status import Status, is_stored_one_off, status_of
 from leaselib._monitoring.views import JobView
 
@@ -39,6 +40,20 @@ class Survey:
     backlogs: Mapping[str, JobCount] = field(default_factory=dict)
     capped_handlers: Collection[str | None] = ()
     handlers: Collection[str] = ()
+
+    @property
+    def may_hide_missing_work(self) -> bool:
+        """Whether a job that was not read is likely to be one whose missing work no index shows.
+
+        That takes a recurring job that has succeeded after a failure. A backlog from `enqueue` has only one-offs.
+        """
+        if self.is_complete:
+            return False
+        in_code = [job for job in self.jobs if job.handler is None]
+        has_named_backlog = any(
+            job.handler in self.backlogs and not generated_names.split(job.name) for job in self.jobs
+        )
+        return has_named_backlog or len(in_code) >= SAMPLE_LIMIT or bool(self.capped_handlers)
 
     def count(self, jobs: Sequence[JobView], status: Status) -> JobCount:
         """Count the jobs in a state, given those among them that were read."""
@@ -119,6 +134,11 @@ class HandlerRow:
                 return group.status
         return Status.WAITING if self.waiting.value else Status.FINISHED
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has nothing to do, and its finished jobs were not read, so that it may never have had any."""
+        return self.status is Status.FINISHED and self.total is None
+
     def describe_size(self) -> str:
         """Return text such as `304 stored jobs, 290 waiting`."""
         if self.total is None:
@@ -149,10 +169,11 @@ def summarize(survey: Survey, now: datetime, *, folds_one_offs: bool = False) ->
                 rows.append(job)
         if folded:
             rows.append(_handler_row(handler, folded, survey, now))
-    return sorted(rows, key=lambda row: _rank(row, now))
+    rows.sort(key=lambda row: _rank(row, now))
+    return [*rows, *_idle_handler_rows(survey)]
 
 
-def idle_handler_rows(survey: Survey) -> list[HandlerRow]:
+def _idle_handler_rows(survey: Survey) -> list[HandlerRow]:
     """Return a row for each handler that can only have finished jobs, if the store was too large to read those."""
     if survey.is_complete:
         return []

@@ -36,7 +36,7 @@ groups:
           severity: warning
         annotations:
           summary: "A run of {{ $labels.job_name }} did not succeed"
-          description: "See the error with `leaselib runs URL JOB`."
+          description: "See the errors with `leaselib failures URL`. Fix the cause, then use `leaselib rerun URL --missing`."
 
       - alert: LeaselibAttemptsExhausted
         expr: |
@@ -52,7 +52,10 @@ groups:
           severity: critical
         annotations:
           summary: "A run of {{ $labels.job_name }} used up its attempts"
-          description: "Every instance that started this run crashed, froze or lost the store. The run will not be tried again."
+          description: >-
+            Every attempt hung or ended with its process, and max_attempts allows no further one. If the function hung,
+            first restart each process in which it did, because those calls may still do the work. Fix the cause, then
+            use `leaselib rerun URL --missing`.
 
       - alert: LeaselibJobOverdue
         expr: group by (job, job_name) (leaselib_job_overdue == 1 or leaselib_handler_overdue_jobs > 0)
@@ -72,7 +75,7 @@ groups:
           severity: warning
         annotations:
           summary: "Slots of {{ $labels.job_name }} were due but never ran"
-          description: "See the slots and the reason with `leaselib status URL --lost`, and rerun them if they are needed."
+          description: "See the slots and the reason with `leaselib status URL --lost`. Fix the cause, then use `leaselib rerun URL --missing`."
 
       - alert: LeaselibBacklogGrowing
         # A batch that is being worked off does not alert, unless it stays above 10,000 jobs, where counting stops.
@@ -96,7 +99,9 @@ groups:
           severity: warning
         annotations:
           summary: "The jobs of {{ $labels.job_name }} become due faster than they are run"
-          description: "The oldest has waited {{ $value | humanizeDuration }}. Add threads or instances, or check the handler's max_workers."
+          description: >-
+            The oldest has waited {{ $value | humanizeDuration }}. If this lasts, raise max_workers or add instances. If
+            a handler sets its own max_workers, check whether its calls are slow or failing before you raise that.
 
       - alert: LeaselibHandlerMissing
         expr: group by (job, job_name) (leaselib_handler_overdue_jobs > 0 and leaselib_handler_instances == 0)
@@ -105,7 +110,7 @@ groups:
           severity: critical
         annotations:
           summary: "No running instance has the handler {{ $labels.job_name }}"
-          description: "Its stored jobs are waiting. Start an instance that registers the handler, or delete the jobs."
+          description: "Its stored jobs are waiting. Start an instance that has the job or its handler."
 
       - alert: LeaselibJobBlocked
         expr: group by (job, job_name) (leaselib_job_blocked == 1 or leaselib_handler_blocked_jobs > 0)
@@ -114,7 +119,12 @@ groups:
           severity: warning
         annotations:
           summary: "A long run of {{ $labels.job_name }} keeps its slots from starting"
-          description: "If the run is stuck, cancel it or restart its instance, and set max_runtime."
+          description: >-
+            If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance. After a
+            restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, or
+            a newer slot is due. If work is then listed as failed or lost, use `leaselib rerun URL --missing`. Cancel a
+            run only if it must not start again: a repair leaves cancelled work out, so you can rerun it only by its
+            slot. To limit runs, set max_runtime.
 
       - alert: LeaselibSchedulerStalled
         expr: group by (job, instance) (leaselib_scheduler_stalled == 1)

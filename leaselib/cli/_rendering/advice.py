@@ -8,6 +8,7 @@ from leaselib._model.run_requests import slots_being_rerun
 from leaselib._model.slots import is_waiting_one_off
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import MissingSummary
+from leaselib._monitoring.remedies import advise_repair
 from leaselib._monitoring.views import JobView
 from leaselib._operations.repair.job_plan import choose_rule
 from leaselib._operations.reviews import read_review
@@ -27,9 +28,9 @@ def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str 
 
     A dismissal of all jobs could drop work that the output does not show, so it is never suggested.
     """
-    rerun = suggest_command("rerun --missing", *([job] if is_only_job else []), handler=handler)
+    repair = advise_repair(*([job] if is_only_job else []), handler=handler)
     dismiss = suggest_command("dismiss --all-failures", job)
-    return f"Fix the cause, then use {rerun}. To drop all failed slots of one job instead, name it, as in {dismiss}."
+    return f"{repair} To drop all failed slots of one job instead, name it, as in {dismiss}."
 
 
 def print_failed_slots(

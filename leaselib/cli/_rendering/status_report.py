@@ -8,6 +8,7 @@ from datetime import datetime
 from leaselib._model.fleet import Fleet
 from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
+from leaselib._monitoring import remedies
 from leaselib._monitoring.display import (
     NOTHING_TO_REPAIR,
     UNREAD_JOBS,
@@ -16,7 +17,7 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
-from leaselib._monitoring.hangs import advise_restart, instances_to_restart, jobs_with_hung_calls
+from leaselib._monitoring.hangs import instances_to_restart, jobs_with_hung_calls
 from leaselib._monitoring.listing import JobCount, JobFilter
 from leaselib._monitoring.status import Status
 from leaselib._monitoring.summary import HandlerRow, JobGroup, SummaryRow, first_rows, summarize
@@ -70,10 +71,12 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "jobs": _format_job_counts(snapshot, fleet),
     }
     if instances := instances_to_restart(fleet):
-        fields["restart"] = f"needed to end the hung calls. {advise_restart(instances, names_command=False)}"
+        fields["restart"] = f"needed to end the hung calls. {remedies.advise_restart(instances, names_command=False)}"
+    elif snapshot.counts["blocked"].value:
+        fields["blocked"] = f"{remedies.STUCK_RUN} {remedies.advise_after_restart(names_command=False)}"
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
-        advice = f"Fix the cause, then use {suggest_command('rerun --missing')}."
+        advice = remedies.advise_repair()
         shown = [row.name for row in _rows_to_show(snapshot)[0] if isinstance(row, JobView)]
         if jobs[0] in shown:  # Never suggest dismissing what the report omits.
             advice = advise_on_failed_slots(jobs[0])
@@ -143,7 +146,7 @@ def _rows_to_show(snapshot: Snapshot) -> tuple[Sequence[SummaryRow], list[str]]:
         notes.append(f"Showing the first {pluralize(len(shown), 'row')}. Increase --limit to see more.")
     if handlers := [row.name for row in shown if isinstance(row, HandlerRow)]:
         notes.append(f"To list a handler's jobs, use {suggest_command('status', handler=handlers[0])}.")
-    if not snapshot.survey.is_complete:
+    if snapshot.survey.may_hide_missing_work:
         notes.append(f"{UNREAD_JOBS} {suggest_command('rerun --missing --dry-run')} checks them all.")
     return shown, notes
 
@@ -157,7 +160,10 @@ def _omissions_of_list(snapshot: Snapshot) -> list[str]:
 
 
 def _handler_row(handler: HandlerRow, now: datetime) -> Row:
-    row = Row({"JOB": f"{handler.name} (handler)", "STATE": handler.status.label}, [handler.describe_size()])
+    row = Row(
+        {"JOB": f"{handler.name} (handler)", "STATE": "idle" if handler.is_idle else handler.status.label},
+        [handler.describe_size()],
+    )
     if handler.next is not None:
         row.cells["NEXT"] = format_time(handler.next, now)
     row.details += [_describe_group(group, now) for group in handler.groups]

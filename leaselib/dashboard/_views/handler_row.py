@@ -39,9 +39,7 @@ def _fullest_list(handler: HandlerRow) -> str:
 
 def _quiet_state(handler: HandlerRow) -> Html:
     icon, label = BADGES[handler.status]
-    if handler.status is Status.FINISHED and handler.total is None:
-        label = "idle"  # Its finished jobs were not read, so it may never have had any.
-    return badge(icon, label)
+    return badge(icon, "idle" if handler.is_idle else label)
 
 
 def _next_run(handler: HandlerRow, now: datetime) -> str | None:

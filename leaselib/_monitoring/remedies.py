@@ -1,0 +1,52 @@
+"""What to do about each problem, for alerts, the log, the CLI and the dashboard.
+
+The Prometheus rules cannot import these texts, so `tests/docs/test_remedies.py` checks their copies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from leaselib._util.suggestions import commands_reach_store, suggest_command
+
+BACKLOG = (
+    "If this lasts, raise max_workers or add instances. If a handler sets its own max_workers, check whether its calls "
+    "are slow or failing before you raise that."
+)
+NO_INSTANCE = "Start an instance that has the job or its handler."
+NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempts allows no further one."
+RESTART_BEFORE_RERUN = (
+    "If the function hung, first restart each process in which it did, because those calls may still do the work."
+)
+STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
+LIMIT_RUNS = "To limit runs, set max_runtime."
+AFTER_RESTART = (
+    "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
+    "or a newer slot is due."
+)
+WHEN_TO_CANCEL = (
+    "Cancel a run only if it must not start again: a repair leaves cancelled work out, so you can rerun it only by its "
+    "slot."
+)
+
+
+def advise_repair(*jobs: str, handler: str | None = None) -> str:
+    """Return the steps that get failed work done: that of the named jobs, of a handler, or of all jobs."""
+    return f"Fix the cause, then use {suggest_command('rerun --missing', *jobs, handler=handler)}."
+
+
+def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
+    """Return the steps that get the work of hung calls done."""
+    names = ", ".join(sorted(set(instances)))
+    return f"Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
+
+
+def advise_after_restart(*, names_command: bool = True) -> str:
+    """Return what follows the restart of an instance with a hung call or a stuck run.
+
+    A view of the current state names the repair's command only when there is something to repair. An alert cannot wait.
+    """
+    if not commands_reach_store():
+        return f"Its store is in memory, so a restart discards all unfinished work. {WHEN_TO_CANCEL}"
+    repair = f"use {suggest_command('rerun --missing')}" if names_command else "start a repair"
+    return f"{AFTER_RESTART} If work is then listed as failed or lost, {repair}. {WHEN_TO_CANCEL}"
