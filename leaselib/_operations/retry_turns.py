@@ -1,11 +1,13 @@
-"""Let the threads of one process retry a contested job one at a time.
+"""Let the threads of one process take turns to retry a contested job, in one queue for each connection.
 
 Threads that share a connection otherwise all read the job before any of them writes it, so only one write wins in each
-round. A turn only saves conflicts: the store still checks each write.
+round. A single queue would be slower if other processes compete too, because the store would be idle while the one
+thread backs off. A turn only saves conflicts: the store still checks each write.
 """
 
 from __future__ import annotations
 
+import itertools
 import os
 import threading
 from collections.abc import Iterator
@@ -14,13 +16,16 @@ from weakref import WeakValueDictionary
 
 from leaselib._operations.storage import Storage
 
-_locks: WeakValueDictionary[tuple[int, int, str], threading.RLock] = WeakValueDictionary()
+_locks: WeakValueDictionary[tuple[int, int, str, int], threading.RLock] = WeakValueDictionary()
+_call_numbers = itertools.count()
 
 
 @contextmanager
 def turn_to_retry(store: Storage, job: str, max_wait_ms: float) -> Iterator[None]:
-    """Wait until no other thread is retrying a job, and keep the others waiting. After `max_wait_ms`, go on anyway."""
-    key = (os.getpid(), id(store), job)  # A forked child must not wait for its parent's threads.
+    """Join a job's next queue, and wait until no other thread in it is retrying. After `max_wait_ms`, go on anyway."""
+    queue_count = store.max_connections or 1  # A store without a limit is local, where one queue is fastest.
+    queue = next(_call_numbers) % queue_count
+    key = (os.getpid(), id(store), job, queue)  # A forked child must not wait for its parent's threads.
     # The lock is reentrant, because a signal handler or a greenlet can run in the thread that holds it.
     lock = _locks.setdefault(key, threading.RLock())
     has_turn = lock.acquire(timeout=min(max(0, max_wait_ms) / 1000, threading.TIMEOUT_MAX))

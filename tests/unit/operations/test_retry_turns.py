@@ -2,6 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
@@ -17,7 +18,8 @@ def take_turn(store, job, max_wait_ms=FOREVER_MS):
         return True
 
 
-def test_threads_that_read_together_need_at_most_three_tries_each(store):
+def test_threads_that_share_a_connection_need_at_most_three_tries_each(store, monkeypatch):
+    monkeypatch.setattr(store, "max_connections", min(store.max_connections, 1))
     count = 8
     rounds = [threading.Barrier(count), threading.Barrier(count - 1)]  # One thread wins the first round.
 
@@ -48,6 +50,19 @@ def test_turn_holds_up_only_other_threads_with_the_same_job_and_only_for_their_t
                 assert threads.submit(take_turn, *arguments).result(30)
             assert not waiting.done()
         assert waiting.result(30)
+
+
+@pytest.mark.parametrize(("max_connections", "expected"), [(0, 1), (1, 1), (2, 2), (4, 4), (64, 64)])
+def test_one_thread_for_each_connection_retries_at_once(max_connections, expected):
+    store = MemoryStore()
+    store.max_connections = max_connections
+    with ThreadPoolExecutor(1) as other_thread, ExitStack() as turns:
+        for _ in range(expected - 1):
+            turns.enter_context(turn_to_retry(store, "job", 0))
+        assert other_thread.submit(take_turn, store, "job").result(30)
+        for _ in range(expected):
+            turns.enter_context(turn_to_retry(store, "job", 0))
+        assert len([key for key in retry_turns._locks if id(store) in key]) == expected
 
 
 @pytest.mark.parametrize(("connection", "expected"), [(None, ["job"]), (object(), [])])
