@@ -12,8 +12,9 @@ from typing import Any, Generic, TypeVar
 from leaselib._hosts.internals import best_effort
 
 T = TypeVar("T")
-Handle = Callable[[list[T], int], None]
-"""Takes adjacent items, and the number of the transaction's items that precede them."""
+Handle = Callable[[list[T], int, Callable[[], int]], None]
+"""Takes adjacent items, the number of the transaction's items that precede them, and a function that counts those that
+certainly follow them. Counting walks the rest of the transaction, so it is meant for a failure."""
 
 
 def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> None:
@@ -25,7 +26,7 @@ def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> No
 
 
 def _link(member: _Member[T], entries: list[Any]) -> None:
-    """Number a new member, and link it to the previous one if they are the last two entries of Django's list."""
+    """Number a new member, and link it to the previous one in Django's list."""
     is_listed = False  # A test may have replaced `on_commit`.
     for distance, (savepoints, callback, *_) in enumerate(reversed(entries)):
         owner = getattr(callback, "__self__", None)
@@ -36,22 +37,24 @@ def _link(member: _Member[T], entries: list[Any]) -> None:
             return
         elif isinstance(owner, _Member):
             member.position = owner.position + 1
-            if distance == 1 and owner.key is member.key:
-                owner.next = member  # This also unlinks the members that have been rolled back.
+            member.joins_previous = distance == 1 and owner.key is member.key
+            owner.next = member  # This also unlinks the members that have been rolled back.
             return
 
 
 class _Member(Generic[T]):
-    """One item in a chain of adjacent callbacks.
+    """One item in the chain of a transaction's items.
 
     Attributes:
         position: How many members precede it in Django's list.
+        joins_previous: Whether it has the key of the previous member, and no other callback lies between them.
         savepoints: The savepoints whose rollback discards it. None stands for a block that has no savepoint.
     """
 
     def __init__(self, item: T, handle: Handle[T], key: object) -> None:
         self.key = key
         self.position = 0
+        self.joins_previous = False
         self.savepoints: set[str | None] = set()
         self.next: _Member[T] | None = None
         self._item = item
@@ -59,20 +62,24 @@ class _Member(Generic[T]):
         self._is_done = False
 
     def after_commit(self) -> None:
-        """Handle this item and the following ones that were certainly committed, unless that has been done."""
+        """Handle this item and the adjacent ones that were certainly committed, unless that has been done."""
         if self._is_done:
             return
-        members = [member for member in self._certainly_committed() if not member._is_done]
-        self._handle([member._item for member in members], self.position)
+        members = self._certainly_committed(only_adjacent=True)
+
+        def count_later() -> int:
+            return len(set(self._certainly_committed(only_adjacent=False)).difference(members))
+
+        self._handle([member._item for member in members], self.position, count_later)
         for member in members:
             member._is_done = True
 
-    def _certainly_committed(self) -> list[_Member[T]]:
-        """Return the beginning of the chain. Django calls the remaining members itself if they were committed."""
+    def _certainly_committed(self, *, only_adjacent: bool) -> list[_Member[T]]:
+        """Return the unhandled members from this one on. Django calls any others itself if they were committed."""
         chain = [self]
-        while following := chain[-1].next:
+        while (following := chain[-1].next) and (following.joins_previous or not only_adjacent):
             chain.append(following)
         # The whole chain was in Django's list when its last member was added, so only the savepoints that were open
         # then can have discarded a part of it. Those around this member have not, because Django has called it.
         maybe_rolled_back = chain[-1].savepoints - self.savepoints - {None}
-        return [member for member in chain if member.savepoints.isdisjoint(maybe_rolled_back)]
+        return [member for member in chain if member.savepoints.isdisjoint(maybe_rolled_back) and not member._is_done]

@@ -42,6 +42,7 @@ class _Progress:
 
     jobs: Sequence[CommittedJob]
     earlier_jobs: int
+    count_later_jobs: Callable[[], int]
     stored: int = 0
 
     def next_batch(self) -> Sequence[CommittedJob]:
@@ -52,15 +53,18 @@ class _Progress:
         return next(batched_by_bytes(jobs, BATCH_SIZE, BYTES_PER_BATCH, lambda job: job.put.request_bytes()), [])
 
     def describe_rest(self) -> str:
-        """Name the next jobs, which include all that may have been sent. The text is empty if all are stored."""
+        """Name the next jobs, which include all that may have been sent, and count the rest of the commit.
+
+        The text is empty if no job is known to be missing.
+        """
         stored = self.stored  # The writing thread may go on meanwhile.
         named = [job.put for job in self.jobs[stored : stored + BATCH_SIZE]]
-        if not named:
+        unnamed = len(self.jobs) - stored - len(named) + self.count_later_jobs()
+        if not named and not unnamed:
             return ""
-        sentences = [_describe_doubt(named[0])]
+        sentences = [_describe_doubt(named[0])] if named else []
         if len(named) > 1:
             sentences.append(f"Do the same for the next jobs: {', '.join(repr(put.name) for put in named[1:])}.")
-        unnamed = len(self.jobs) - stored - len(named)
         count = f" (at least {unnamed:,})" if unnamed else ""
         sentences.append(
             "The transaction has committed, and its earlier jobs are stored. Django skips its later on_commit "
@@ -80,10 +84,12 @@ def write_now(store: Storage, put: Put, timeout: float) -> None:
         raise _with_advice(error, put, _describe_doubt(put)) from error
 
 
-def write_after_commit(store: Storage, jobs: Sequence[CommittedJob], earlier_jobs: int, timeout: float) -> None:
+def write_after_commit(
+    store: Storage, jobs: Sequence[CommittedJob], earlier_jobs: int, count_later_jobs: Callable[[], int], timeout: float
+) -> None:
     """Store the jobs of a committed transaction, in order."""
     thread = threading.current_thread()
-    progress = _in_progress[thread] = _Progress(jobs, earlier_jobs)
+    progress = _in_progress[thread] = _Progress(jobs, earlier_jobs, count_later_jobs)
     try:
         while batch := progress.next_batch():
             _write_with_retries(store, [job.put for job in batch], timeout)
@@ -138,7 +144,8 @@ def _describe_doubt(put: Put) -> str:
     """Advise a put under the job's own name. Asking `view` first is not safe, as it could overtake a delayed write."""
     return (
         f"The job {put.name!r} of handler {put.handler!r} may not be stored. To store it without running it twice, "
-        "pass that name to put_job() with replace=False."
+        "call scheduler.put_job(name, handler, At(when), kwargs=kwargs, replace=False) with that name and the job's "
+        "time, kwargs and options. Do so within its retention, after which the store forgets whether it ran."
     )
 
 

@@ -3,6 +3,7 @@
 import itertools
 import os
 import random
+import re
 import threading
 import uuid
 from functools import partial
@@ -16,6 +17,7 @@ from django.test import testcases
 
 from leaselib import At, Scheduler, StoreError
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib.testing import Simulation
 
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
 django.setup()
@@ -176,6 +178,61 @@ def test_advice_after_a_failure_stores_each_job_once(scheduler, caplog, error, c
     later = enqueue_rows(scheduler, range(named[-1] + 1, count))
     assert (f"at least {len(later)}" in message) is bool(later)
     assert sorted(stored_rows(scheduler)) == list(range(count))
+
+
+@pytest.mark.parametrize("error", [StoreError("It timed out."), SystemExit(1)], ids=repr)
+def test_code_in_the_advice_repeats_no_job_that_has_run(caplog, error):
+    scheduler, sent = Scheduler("memory://"), []
+    scheduler.handler("mail")(lambda row, text: sent.append(row))
+    with Simulation(scheduler) as simulation:
+        failing = after_writes(scheduler, 11, mock.Mock(side_effect=error))
+        with failing, pytest.raises(type(error)) as raised, transaction.atomic():
+            names = [scheduler.enqueue("mail", kwargs={"row": row, "text": "x" * 14_000}) for row in range(40)]
+        simulation.advance(minutes=1)
+        assert 10 < len(sent) < 40  # Some of the named jobs have run, and some were never sent.
+        message = f"{raised.value} {caplog.text}"
+        code = re.search(r"call (scheduler\.put_job\(.*?\)) with", message)[1]
+        for row, name in enumerate(names):
+            if name in message:
+                job = {"name": name, "handler": "mail", "when": simulation.now, "kwargs": {"row": row, "text": ""}}
+                eval(code, {"scheduler": scheduler, "At": At, **job})
+        simulation.advance(minutes=1)
+    assert sorted(sent) == list(range(40))
+
+
+def count_in(message):
+    """Return how many jobs a message names, plus the number of further ones that it gives."""
+    further = re.search(r"at least (\d+)", message)
+    return len(set(re.findall(r"mail:\w{32}", message))) + (int(further[1]) if further else 0)
+
+
+@pytest.mark.parametrize("error", [StoreError("It is full."), SystemExit(1)], ids=repr)
+@pytest.mark.parametrize("jobs_per_row", [1, 3])
+def test_failure_counts_the_jobs_behind_other_callbacks(scheduler, caplog, error, jobs_per_row):
+    def commit():
+        with transaction.atomic():
+            for row in range(60):
+                with transaction.atomic():
+                    transaction.on_commit(lambda: None)
+                    enqueue_rows(scheduler, [row] * jobs_per_row)
+                    transaction.set_rollback(row % 2 == 1)
+
+    with after_writes(scheduler, 5, mock.Mock(side_effect=error)), pytest.raises(type(error)) as raised:
+        commit()
+    assert count_in(f"{raised.value} {caplog.text}") == 30 * jobs_per_row - 4
+
+
+def test_interruption_after_a_confirmed_write_counts_the_later_jobs(scheduler, caplog):
+    def commit():
+        with transaction.atomic():
+            for row in range(20):
+                enqueue_rows(scheduler, [row])
+                transaction.on_commit(lambda: None)
+
+    waking = mock.patch.object(type(scheduler._internals), "poll_stored_jobs", side_effect=SystemExit)
+    with waking, pytest.raises(SystemExit):
+        commit()
+    assert (stored_rows(scheduler), count_in(caplog.text)) == ([0], 19)
 
 
 @pytest.mark.parametrize("own_callbacks", [0, 20])
