@@ -1,4 +1,4 @@
-"""Explain a decorator that was written without the arguments that it needs."""
+"""Explain a call that has too few or too many positional arguments."""
 
 from __future__ import annotations
 
@@ -11,32 +11,39 @@ from leaselib.errors import ConfigurationError
 
 M = TypeVar("M", bound=Callable[..., Any])
 
-_USAGE = {
+_IF_TOO_FEW = {
     "add": "add() is not a decorator. Call add(function, Every(minutes=5)), or decorate with every(), cron() or at().",
     "at": "at() needs a time, as in @scheduler.at('2030-01-31 09:00').",
     "on": "on() needs the name of an event, as in @scheduler.on('failed').",
     "on_problem": "on_problem needs a function. As a decorator, write it without parentheses: @scheduler.on_problem",
 }
+_IF_TOO_MANY = {
+    "enqueue": "enqueue() takes the handler's arguments by name, as in enqueue(export, kwargs={'user': 42}).",
+    "put_job": "put_job() takes the handler's arguments by name, as in put_job(name, 'export', schedule, "
+    "kwargs={'user': 42}).",
+}
 
 
 class UsageError(ConfigurationError, TypeError):
-    """A required argument is missing. Callers may catch it as the TypeError that Python would raise."""
+    """The arguments do not fit the method. Callers may catch it as the TypeError that Python would raise."""
 
 
 def explains_usage(method: M) -> M:
-    """Make a call that lacks a required argument say how to write it.
+    """Make a call that has too few or too many arguments say how to write it, if one of the tables has that advice.
 
-    Defaults for those parameters would do the same, but editors and type checkers would then accept the mistake.
+    A more lenient signature would do the same, but editors and type checkers would then accept the mistake.
     """
-    usage = _USAGE[method.__name__]
+    name = method.__name__
 
     @functools.wraps(method)
     def call(*args: Any, **kwargs: Any) -> Any:
         try:
             return method(*args, **kwargs)
         except TypeError:
-            if _lacks_argument(method, args, kwargs):
-                raise UsageError(usage) from None
+            if name in _IF_TOO_FEW and _lacks_argument(method, args, kwargs):
+                raise UsageError(_IF_TOO_FEW[name]) from None
+            if name in _IF_TOO_MANY and len(args) > method.__code__.co_argcount:
+                raise UsageError(_IF_TOO_MANY[name]) from None
             raise
 
     return cast("M", call)

@@ -93,8 +93,9 @@ class Put:
             self._first_facts = facts
         if _is_in_code(self._store, self.name, facts):
             raise ConfigurationError(
-                f"Job {self.name!r} is defined in code, so it cannot be a stored job. Choose another name. If no "
-                f"program defines it any more, remove it with {suggest_command('purge', self.name)}."
+                f"Job {self.name!r} is defined in code, so it cannot be a stored job. If both should run, choose "
+                "another name. To replace it, first deploy without it. If no program defines it any more, remove it "
+                f"with {suggest_command('purge', self.name)}."
             )
         self.created_ms = None if state.metadata else now_ms
         self.was_written = facts.version == self._version

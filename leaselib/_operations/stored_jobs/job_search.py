@@ -182,7 +182,8 @@ def _to_stored_job(state: JobState, moment: _Moment) -> StoredJob:
         schedule = parse_schedule(definition.schedule)
     except DECODE_ERRORS as error:
         raise StoreError(
-            f"The definition of job {state.job!r} cannot be read. Replace it with put_job. Cause: {error}",
+            f"The definition of job {state.job!r} cannot be read. Replace it with put_job. If it is a one-off that has "
+            f"already run, use delete_job instead, because a new time would run it again. Cause: {error}",
             job=state.job,
         ) from None
     pauses = []

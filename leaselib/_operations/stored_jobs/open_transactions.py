@@ -34,7 +34,7 @@ def warn_if_in_transaction(store: Storage, handler: str) -> None:
 def _warn_once(handler: str, *, can_join: bool) -> None:
     _log.warning(
         "A job of handler %r was put inside a transaction, and can start before your rows are committed. Use "
-        "enqueue(), which waits for the commit. If the job needs a name of your own, %s.",
+        "enqueue(), which waits for the commit. If the job needs a schedule or a name of your own, %s.",
         handler,
         "pass that database's connection=" if can_join else "call put_job() in transaction.on_commit()",
     )

@@ -119,15 +119,15 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
         if state.facts.due_ms is not None or old.is_same_as(definition):
             return []
         message = (
-            f"The new definition will not run, because the schedule ({definition.schedule}) has no slot left. Give "
-            "the job a new time, or rerun it."
+            f"The new definition will not run, because the schedule ({definition.schedule}) has no slot left. If the "
+            "job should run again, give it a new time."
         )
         return [message]
     messages = schedule_warnings(schedule)
     if isinstance(schedule, At) and _has_run_for(state, schedule.slot_ms):
         messages.append(
-            f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. Give "
-            "it the current time, or use another name."
+            f"The schedule ({definition.schedule}) will not run, because the job has already run for that time. If "
+            "it should run again, give it the current time, or use another name."
         )
     return messages
 
@@ -192,8 +192,11 @@ def _first_slot_ms(schedule: Schedule, state: JobState, now_ms: int) -> int:
     has_just_begun = schedule.latest_ms(recent_ms) is None
     slot_ms = schedule.next_ms(recent_ms if has_just_begun else now_ms)
     if slot_ms is None:
-        raise ConfigurationError(
-            f"The schedule of job {state.job!r} ({schedule.describe()}) has no further slots. Give it a later end, or "
-            "do not put the job."
-        )
+        problem = f"The schedule of job {state.job!r} ({schedule.describe()}) has no further slots"
+        if state.facts.is_stored:
+            raise ConfigurationError(
+                f"{problem}, so the job keeps its current schedule. Give it a later end, or stop it now with "
+                f"delete_job({state.job!r})."
+            )
+        raise ConfigurationError(f"{problem}. Give it a later end, or do not put the job.")
     return slot_ms

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 import redis
 
 from leaselib.stores._connection import Deadline
-from leaselib.stores._finding import OK, Finding, Usage, error, evaluate_network, ok, warning
+from leaselib.stores._finding import MOVING_ADVICE, OK, Finding, Usage, error, evaluate_network, ok, warning
 from leaselib.stores._urls import is_this_machine
 from leaselib.stores.redis._config import Mode, RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, how_to_free_memory, is_unsupported, to_store_error
@@ -138,7 +138,7 @@ def _check_database_isolation(config: RedisConfig, connection: NodeConnection, d
             "databases",
             f"/{database} and /{other} contain the same data",
             "Applications that use different database numbers share their jobs on this server. "
-            "Use /0 and give each application its own ?namespace=.",
+            f"Use /0 and give each application its own ?namespace=. {MOVING_ADVICE}",
         )
 
 
@@ -230,7 +230,7 @@ def check_eviction(info: ServerInfo) -> Finding:
     advice = (
         "A full server silently deletes keys of any database: stored jobs then never run, and finished runs can start "
         "again. Set maxmemory-policy to noeviction. On a managed service, turn eviction off in its settings. If a "
-        "cache needs this policy, give leaselib another server."
+        f"cache needs this policy, give leaselib another server. {MOVING_ADVICE}"
     )
     return report("eviction", found, advice)
 

@@ -183,6 +183,7 @@ def malformed_data_error(detail: str, *, job: str | None, key: str) -> StoreErro
         return StoreError(f"Job {job!r} is stored in an {detail}. Upgrade leaselib to read it.", job=job)
     return StoreError(
         f"The stored records of job {job!r} are malformed: {detail}. If a newer leaselib wrote them, upgrade. "
-        f"Otherwise, {suggest_command('purge --force', job)} deletes all records of the job.",
+        f"Otherwise, {suggest_command('purge --force', job)} deletes all records of the job. That can include a "
+        "stored job itself, so put it again if it has yet to run.",
         job=job,
     )
