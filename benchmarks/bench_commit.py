@@ -43,7 +43,7 @@ def measure(kind: str, server: str, library: str, source: Path, sizes: list[int]
     """Return the milliseconds for each size of commit, with the `leaselib` package that is in `source`."""
     with contextlib.ExitStack() as stack:
         url = stack.enter_context(empty_store(kind, server))
-        if kind != "sqlite":
+        if kind in ("redis", "postgres"):
             proxy, url = stack.enter_context(proxied(url))
             proxy.requests.delay = proxy.answers.delay = ROUND_TRIP_S / 2
         command = [sys.executable, "-m", "harness.commits", library, url, *map(str, sizes)]

@@ -1,41 +1,86 @@
-"""Compare the scheduled runs per second of this checkout and earlier releases. This needs a full Git clone.
+"""Compare the speed of this checkout with that of the last release. This needs Linux and a full Git clone.
 
-    python benchmarks/bench_release.py [--stores redis postgres] [--releases 1.0.0] [--rounds 6] [--seconds 2]
+    python benchmarks/bench_release.py [--loads scheduled one-offs commit] [--stores redis] [--rounds 9]
 
-The load is that of the "Runs" column in README.md. Each round measures all versions on one server, and every other
-round reverses their order. A ratio compares two measurements of one round, and is above 1 if this checkout is faster.
+README.md explains the loads. Each round measures all versions on one server, and every other round reverses their
+order. A ratio compares two measurements of one round, and is above 1 if this checkout is faster.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import os
 import statistics
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 
+import bench_commit
 from bench_peers import SECONDS
-from harness.common import PROJECT, RELEASES, STORES, markdown_table, number, positive, release_source, store_url
-from harness.processes import throughput
+from harness.common import (
+    PREVIOUS_VERSION,
+    PROJECT,
+    RELEASES,
+    STORES,
+    markdown_table,
+    number,
+    positive,
+    release_source,
+    require_packages,
+    store_url,
+)
+from harness.processes import Figures, measure_backlog, throughput
 
 CURRENT = "current"
-HEADS = ["Store", "Release", "Release (runs/s)", "Current (runs/s)", "Median ratio (range)", "Current is faster"]
+ROUNDS = 9
+HEADS = [
+    "Store",
+    "Work",
+    "Release",
+    "Release (per second)",
+    "Current (per second)",
+    "Median ratio (range)",
+    "Current is faster",
+]
+Load = Callable[[str, str, Path], Figures]
+"""Takes the kind of store, its server and the folder of a version. Returns rates per second, by their titles."""
 
 
-def measure_rounds(kind: str, releases: Mapping[str, Path], rounds: int, seconds: int) -> dict[str, list[float]]:
-    """Return each version's rate in each round. Every measurement starts with an empty store."""
+def scheduled(kind: str, server: str, source: Path, seconds: int = SECONDS) -> Figures:
+    return {"Scheduled runs": throughput("leaselib", kind, server, seconds, source)}
+
+
+def one_offs(kind: str, server: str, source: Path) -> Figures:
+    figures = measure_backlog("leaselib-enqueue", kind, server, source)
+    return {"One-offs enqueued": figures["put"], "One-offs run": figures["runs"]}
+
+
+def commit(kind: str, server: str, source: Path) -> Figures:
+    jobs = bench_commit.JOBS
+    commit_ms = bench_commit.measure(kind, server, "leaselib", source, [jobs])[str(jobs)]
+    return {"Jobs of one commit": jobs / commit_ms * 1000}
+
+
+LOADS: dict[str, Load] = {"scheduled": scheduled, "one-offs": one_offs, "commit": commit}
+
+
+def measure_rounds(
+    load: Load, kind: str, server: str, releases: Mapping[str, Path], rounds: int
+) -> dict[str, list[Figures]]:
+    """Return each version's rates in each round. Every measurement starts with an empty store."""
     order = list(releases.items())
     order.insert(1, (CURRENT, PROJECT))  # Between two releases, it is measured right before or after each.
-    rates: dict[str, list[float]] = {version: [] for version, _ in order}
-    with store_url(kind) as server:
-        for index in range(rounds):
-            for version, source in order:
-                rates[version].append(throughput("leaselib", kind, server, seconds, source))
-            shown = ", ".join(f"{version} {number(rates[version][-1])}" for version, _ in order)
-            print(f"Round {index + 1} of {rounds}, {kind}: {shown}", file=sys.stderr)
-            order.reverse()
+    rates: dict[str, list[Figures]] = {version: [] for version, _ in order}
+    for index in range(rounds):
+        for version, source in order:
+            figures = load(kind, server, source)
+            rates[version].append(figures)
+            shown = ", ".join(f"{title} {number(rate)}" for title, rate in figures.items())
+            print(f"Round {index + 1} of {rounds}, {kind}, {version}: {shown}", file=sys.stderr)
+        order.reverse()
     return rates
 
 
@@ -50,21 +95,36 @@ def comparison(old_rates: list[float], new_rates: list[float]) -> list[str]:
     ]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES)
-    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=list(RELEASES)[-2:])
-    parser.add_argument("--rounds", type=positive, default=6, help="Use an even number, to balance the two orders.")
-    parser.add_argument("--seconds", type=positive, default=SECONDS, help="Measure each rate for this long.")
-    options = parser.parse_args()
-    print(f"The load average before the measurement was {os.getloadavg()[0]:.1f}.", flush=True)
+def release_table(
+    servers: Mapping[str, str], loads: Iterable[Load], rounds: int, versions: Iterable[str] = (PREVIOUS_VERSION,)
+) -> str:
     rows = []
     with contextlib.ExitStack() as stack:
-        releases = {version: stack.enter_context(release_source(version)) for version in options.releases}
-        for kind in options.stores:
-            rates = measure_rounds(kind, releases, options.rounds, options.seconds)
-            rows += [[STORES[kind], version, *comparison(rates[version], rates[CURRENT])] for version in releases]
-    print(markdown_table(HEADS, rows, text_columns=2))
+        releases = {version: stack.enter_context(release_source(version)) for version in versions}
+        for (kind, server), load in itertools.product(servers.items(), loads):
+            rates = measure_rounds(load, kind, server, releases, rounds)
+            for title, version in itertools.product(rates[CURRENT][0], releases):
+                old_rates = [figures[title] for figures in rates[version]]
+                new_rates = [figures[title] for figures in rates[CURRENT]]
+                rows.append([STORES[kind], title, version, *comparison(old_rates, new_rates)])
+    return markdown_table(HEADS, rows, text_columns=3)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="Before 1.1.0, only scheduled works.")
+    parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES)
+    parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[PREVIOUS_VERSION])
+    parser.add_argument("--rounds", type=positive, default=ROUNDS)
+    parser.add_argument("--seconds", type=positive, default=SECONDS, help="Measure scheduled runs for this long.")
+    options = parser.parse_args()
+    if "commit" in options.loads:
+        require_packages(bench_commit.PACKAGES)
+    loads = LOADS | {"scheduled": partial(scheduled, seconds=options.seconds)}
+    print(f"The load average before the measurement was {os.getloadavg()[0]:.1f}.", flush=True)
+    with contextlib.ExitStack() as stack:
+        servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
+        print(release_table(servers, [loads[name] for name in options.loads], options.rounds, options.releases))
 
 
 if __name__ == "__main__":

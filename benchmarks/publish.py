@@ -1,6 +1,6 @@
 """Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
 
-    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] [instances] [storage]
+    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] [release] ...
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -20,6 +20,7 @@ from pathlib import Path
 import bench_commit
 import bench_finished
 import bench_peers
+import bench_release
 import bench_requests
 import bench_rolling
 from bench_idle import idle_table
@@ -39,6 +40,7 @@ STANDALONE_PARTS = {
     "rolling": ("procrastinate",),
     "requests": bench_requests.PEERS,
     "commit": bench_commit.PACKAGES,
+    "release": bench_commit.PACKAGES,
     "finished": bench_finished.PACKAGES,
 }
 """The parts that state their own load, with the other libraries that each needs."""
@@ -111,6 +113,12 @@ def commit(servers: Servers, options: argparse.Namespace) -> str:
     return f"{bench_commit.commit_table(servers, options.rounds)}\n\n{setup}"
 
 
+def release(servers: Servers, options: argparse.Namespace) -> str:
+    setup = describe_setup(servers, "django")
+    rounds = max(options.rounds, bench_release.ROUNDS)
+    return f"{bench_release.release_table(servers, bench_release.LOADS.values(), rounds)}\n\n{setup}"
+
+
 def finished(servers: Servers, options: argparse.Namespace) -> str:
     setup = describe_setup(servers, *bench_finished.PACKAGES)
     return f"{bench_finished.finished_table()}\n\n{setup}"
@@ -136,6 +144,7 @@ PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
     ),
     "storage": lambda servers, options: storage_table(),
     "finished": finished,
+    "release": release,
 }
 
 

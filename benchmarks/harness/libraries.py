@@ -232,6 +232,17 @@ def leaselib_backlog(kind: str, url: str, count: int) -> None:
     scheduler.start()
 
 
+def leaselib_enqueued_backlog(kind: str, url: str, count: int) -> None:
+    """Create jobs with `enqueue`."""
+    from leaselib import Every, Scheduler
+
+    scheduler = Scheduler(url, max_workers=WORKERS, jitter=0)
+    scheduler.handler("run")(record_run)
+    scheduler.add(functools.partial(_leaselib_run, number=SCHEDULED_JOB), Every(1), name="scheduled", catch_up=0)
+    _create_backlog(count, lambda number: scheduler.enqueue(record_run, kwargs={"job": number}), None)
+    scheduler.start()
+
+
 def huey_backlog(kind: str, url: str, count: int) -> None:
     """Create jobs with `schedule`. Huey cannot create several at once."""
     from huey.consumer import Scheduler
@@ -442,6 +453,9 @@ LIBRARIES = {
 }
 BACKLOGS = {
     "leaselib": Backlog(leaselib_backlog, {"sqlite": 3000, "redis": 3000, "postgres": 3000}),
+    "leaselib-enqueue": Backlog(
+        leaselib_enqueued_backlog, {"memory": 10_000, "sqlite": 3000, "redis": 3000, "postgres": 3000}
+    ),
     "huey": Backlog(huey_backlog, {"sqlite": 3000, "redis": 3000}),
     "procrastinate": Backlog(procrastinate_backlog, {"postgres": 1000}),
 }

@@ -195,7 +195,7 @@ def throughput(name: str, kind: str, server: str, seconds: float, source: Path =
     return runs
 
 
-def measure_backlog(name: str, kind: str, server: str) -> Figures:
+def measure_backlog(name: str, kind: str, server: str, source: Path = PROJECT) -> Figures:
     """Create one-offs that are already due, and then run them beside a job that is due every second."""
     program, count = BACKLOGS[name].program, BACKLOGS[name].jobs[kind]
 
@@ -208,7 +208,7 @@ def measure_backlog(name: str, kind: str, server: str) -> Figures:
 
     with tempfile.TemporaryDirectory() as folder, empty_store(kind, server) as url:
         runs = Path(folder, "runs")
-        with running((program,), kind, url, count, runs):
+        with running((program,), kind, url, count, runs, source):
             wait_until(is_done, runs, interval_s=0.5)
         starts = read_starts(runs)
         figures: Figures = json.loads(runs.with_suffix(".json").read_text())
