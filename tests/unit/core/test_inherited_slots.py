@@ -1,0 +1,175 @@
+"""Without downtime, a new instance inherits a slot whose jitter an older one was waiting out."""
+
+import pytest
+
+from leaselib import Every
+from leaselib._config.options import job_options
+from leaselib._core import InstanceState, Timing, WorkerCapacity
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import MINUTE_MS
+from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request
+
+SLOT_MS = START_MS + 10_000
+DAILY = Every(days=1, start=from_ms(SLOT_MS))
+JITTER_MS = 20 * MINUTE_MS
+OPTIONS = {"jitter": JITTER_MS / 1000, "max_late": 2 * JITTER_MS / 1000}
+each_kind = pytest.mark.parametrize("is_stored", [False, True], ids=["in code", "stored"])
+
+
+class Site(World):
+    """A site with daily jobs, which records when each call begins, counted from the slot."""
+
+    def __init__(self, is_stored=False, jobs=1, poll_ms=MINUTE_MS, **options):
+        super().__init__()
+        self.names = [f"job-{number}" for number in range(jobs)]
+        self.is_stored = is_stored
+        self.options = OPTIONS | options
+        self.timing = Timing(poll_interval_ms=10_000).with_poll_interval(poll_ms)
+        self.calls = []
+        self.work = self._record_call
+        for name in self.names if is_stored else ():
+            self.store.put_job(name, "send", DAILY)
+
+    def _record_call(self, instance, attempt):
+        self.calls.append((attempt.record.job, self.now_ms - SLOT_MS))
+        return Work()
+
+    def start(self, share=0.99, **changed_options):
+        """Start an instance. By default, it waits out nearly all of each jitter."""
+        name = f"instance-{len(self.instances)}"
+        state = InstanceState(name, WorkerCapacity(4), self.timing, info={"since": self.store_ms})
+        instance = self.instance(name=name, workers=state, share=share, start=False)
+        options = self.options | changed_options
+        if self.is_stored:
+            instance.add_handler(**options)
+        for job in () if self.is_stored else self.names:
+            instance.add(JobSpec(job, DAILY, job_options(options)))
+        instance.start()
+        return instance
+
+    def deploy(self, at_ms, old, **arguments):
+        self.advance_to(at_ms)
+        new = self.start(**arguments)
+        self.advance(2_000)
+        self.shut_down(old)
+        return new
+
+    def shut_down(self, instance):
+        instance.stop()
+        self.advance(100)
+        instance.kill()
+
+    def advance_to(self, after_slot_ms):
+        self.advance(SLOT_MS + after_slot_ms - self.now_ms)
+
+    def outcome(self):
+        """Let `max_late` pass, and return the number of calls and whether the first job's slot is listed as lost."""
+        self.advance_to(2 * JITTER_MS + MINUTE_MS)
+        return len(self.calls), "lost" in self.metadata(self.names[0])
+
+
+@each_kind
+def test_slot_is_passed_on_through_deploys_that_are_minutes_apart(is_stored):
+    site = Site(is_stored)
+    instance = site.start()
+    for minutes in (6, 12, 18):
+        instance = site.deploy(minutes * MINUTE_MS, instance)
+    assert site.outcome() == (1, False)
+    assert 18 * MINUTE_MS < site.calls[0][1] <= JITTER_MS
+
+
+@each_kind
+@pytest.mark.parametrize("minutes", [1, 8], ids=["within catch_up", "later"])
+def test_inherited_slots_stay_spread_over_the_rest_of_their_jitter(is_stored, minutes):
+    site = Site(is_stored, jobs=20)
+    site.deploy(minutes * MINUTE_MS, site.start(), share=None)
+    site.advance_to(JITTER_MS)
+    assert sorted(job for job, _ in site.calls) == sorted(site.names)
+    assert sum(at_ms < (minutes + 1) * MINUTE_MS for _, at_ms in site.calls) <= 5
+
+
+@pytest.mark.parametrize(
+    ("down_minutes", "up_minutes", "outcome"),
+    [(6, 10, (1, False)), (6, 12, (0, True)), (18, 21, (0, True))],
+    ids=["quick restart", "downtime", "after the jitter"],
+)
+def test_restart_keeps_the_slot_only_if_it_is_quick_and_ends_within_the_jitter(down_minutes, up_minutes, outcome):
+    site = Site(catch_up=0)
+    old = site.start()
+    site.advance_to(down_minutes * MINUTE_MS)
+    site.shut_down(old)
+    site.advance_to(up_minutes * MINUTE_MS)
+    site.start()
+    assert site.outcome() == outcome
+
+
+def test_downtime_is_passed_on_too():
+    site = Site()
+    old = site.start()
+    site.advance_to(-1_000)
+    site.shut_down(old)
+    site.advance_to(7 * MINUTE_MS)
+    site.deploy(8 * MINUTE_MS, site.start())
+    assert site.outcome() == (0, True)
+
+
+def test_another_program_does_not_hide_downtime():
+    site = Site()
+    site.instance(JobSpec("other", Every(days=7), job_options({})), name="other program")
+    old = site.start()
+    site.advance_to(-1_000)
+    site.shut_down(old)
+    site.advance_to(7 * MINUTE_MS)
+    site.deploy(8 * MINUTE_MS, site.start())
+    assert site.outcome() == (0, True)
+
+
+def test_instance_that_polls_rarely_attends_its_jobs():
+    site = Site(poll_ms=30 * MINUTE_MS, lease=3_000, heartbeat=600)
+    old = site.start()
+    site.advance_to(12 * MINUTE_MS)
+    site.shut_down(old)
+    site.start()
+    assert site.outcome() == (1, False)
+
+
+def test_deploy_that_changes_the_options_uses_the_new_jitter():
+    site = Site()
+    site.deploy(6 * MINUTE_MS, site.start(), jitter=600, max_attempts=5)
+    assert site.outcome() == (1, False)
+    assert site.calls[0][1] <= 10 * MINUTE_MS
+
+
+@pytest.mark.parametrize("kind", ["list_entries", "states", "claim"])
+def test_inherited_slot_outlasts_a_store_fault(kind):
+    site = Site(catch_up=0)
+    old = site.start()
+    site.advance_to(6 * MINUTE_MS)
+    site.shut_down(old)
+    site.inject(lost_request(), kind, times=20)
+    site.start()
+    assert site.outcome() == (1, False)
+
+
+def test_inherited_slot_waits_for_a_thread_beyond_its_jitter():
+    site = Site(catch_up=0)
+    new = site.deploy(6 * MINUTE_MS, site.start())
+    capacity = new.coordinator.instance.capacity
+    capacity.reserved = capacity.size
+    site.advance_to(JITTER_MS + 5 * MINUTE_MS)
+    assert site.calls == []
+    capacity.reserved = 0
+    assert site.outcome() == (1, False)
+
+
+def test_instance_that_started_on_a_slow_store_passes_the_slot_on():
+    site = Site(poll_ms=30 * MINUTE_MS)
+    old = site.start()
+    site.advance_to(6 * MINUTE_MS)
+    site.inject(Delivery(out_ms=400, back_ms=400))
+    second = site.start()
+    site.advance(10_000)
+    site.restore()
+    site.shut_down(old)
+    site.deploy(12 * MINUTE_MS, second)
+    assert site.outcome() == (1, False)
