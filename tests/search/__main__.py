@@ -8,7 +8,7 @@ import contextlib
 import importlib
 import sys
 
-SUITES = ("random_operations", "seeded_core", "stress", "workdays")
+SUITES = ("deploys", "random_operations", "seeded_core", "stress", "workdays")
 
 
 def main():

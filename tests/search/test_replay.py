@@ -23,6 +23,7 @@ def replay(arguments):
     "arguments",
     release_except(
         [
+            "deploys --seed 1",
             "random_operations --seed 1",
             "random_operations --seed 1 --store sqlite",
             "seeded_core --seed 1",

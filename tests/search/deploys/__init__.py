@@ -1,0 +1,13 @@
+"""Deploys at the worst moments, for jobs with any valid options, with real jitter, polls and round trips.
+
+What must hold: while some instance is up and has a free thread, each slot runs once. Any other slot runs at most once,
+and is listed if it does not.
+
+- `plan` derives the jobs, the instances and the interruptions from a seed.
+- `trial` runs a plan on the core, and decides which slots were promised.
+
+The seed's remainder modulo 5 adds one complication to the rolling deploys: none, quick restarts, busy threads, store
+faults, or a release that changes the jobs' options.
+
+See `python -m tests.search deploys --help`.
+"""

@@ -1,0 +1,34 @@
+"""Play seeds of deploys. A single seed also prints its plan and its events, with times in seconds."""
+
+import argparse
+import pprint
+
+from tests.search.deploys.trial import run_seed
+from tests.support.harness import START_MS
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.search deploys", description=__doc__)
+    parser.add_argument("--seed", type=int, required=True)
+    parser.add_argument("--count", type=int, default=1)
+    options = parser.parse_args()
+    slots = promised = violations = 0
+    for seed in range(options.seed, options.seed + options.count):
+        trial, outcome = run_seed(seed)
+        if options.count == 1:
+            _print_history(trial)
+        for violation in outcome.violations:
+            print(violation, flush=True)
+        slots += outcome.slots
+        promised += outcome.promised
+        violations += len(outcome.violations)
+    print(f"{violations} violations in {slots} slots, of which {promised} were promised")
+    return 1 if violations else 0
+
+
+def _print_history(trial):
+    pprint.pp(trial.plan, width=160)
+    events = [(at_ms, name, event) for name, instance in trial.instances.items() for at_ms, event in instance.emitted]
+    for at_ms, name, event in sorted(events, key=lambda entry: entry[0]):
+        slot = "" if event.slot_ms is None else f"slot {(event.slot_ms - START_MS) / 1000:g}"
+        print(f"{(at_ms - START_MS) / 1000:9.3f}", name, event.name, event.job or "", slot, event.reason or "")

@@ -1,0 +1,59 @@
+"""No deploy loses a slot, and the search notices each way in which one could."""
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from leaselib._core.attendance import Attendance
+from tests.search.deploys.plan import COMPLICATIONS, make_plan
+from tests.search.deploys.trial import is_promised, run_seed
+from tests.support.programs import PROJECT_ROOT
+from tests.support.releases import RELEASE_1_2, extract_release
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def violations_of(seeds):
+    return [violation for seed in seeds for violation in run_seed(seed)[1].violations]
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(15), marks=pytest.mark.slow),
+        *(pytest.param(range(first, first + 100), marks=pytest.mark.release) for first in (100, 200, 300)),
+    ],
+    ids=str,
+)
+def test_each_slot_runs_once_while_an_instance_can_start_it(seeds, effort):
+    assert violations_of(range(seeds.start * effort, seeds.stop * effort)) == []
+
+
+def test_rolling_deploys_alone_leave_every_slot_promised():
+    for seed in range(0, 500, len(COMPLICATIONS)):
+        plan = make_plan(seed)
+        assert all(is_promised(plan, job, slot_ms) for job in plan.jobs for slot_ms in job.slots), seed
+
+
+@pytest.mark.release
+def test_search_notices_attendance_that_is_not_passed_on(monkeypatch):
+    report = Attendance.report
+    monkeypatch.setattr(Attendance, "report", lambda self, handlers, group: report(self, handlers, "no such group"))
+    assert any(run_seed(seed)[1].violations for seed in range(100))
+
+
+@pytest.mark.release
+@pytest.mark.system
+def test_defect_of_release_1_2_is_detected(tmp_path):
+    shutil.copytree(PROJECT_ROOT / "tests", tmp_path / "tests")  # Without the current package beside it.
+    result = subprocess.run(
+        [sys.executable, "-m", "tests.search", "deploys", "--seed", "0", "--count", "15"],
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONPATH": str(extract_release(RELEASE_1_2, tmp_path))},
+        capture_output=True,
+        text=True,
+    )
+    assert "did not run" in result.stdout, result.stdout + result.stderr
