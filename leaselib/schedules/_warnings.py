@@ -67,7 +67,7 @@ def _advice(columns: list[str], fields: CronFields) -> Iterator[str]:
     if _wants_both_days(fields):
         yield (
             "In cron text a date needs to match only one of the two day fields. To require both, use calendar fields, "
-            "as in cron(hour=9, day='1-7', weekday='tue')."
+            "as in cron(hour=9, day='1-7', weekday='tue') for the first Tuesday."
         )
     if len(columns) == 6 and _has_seconds_last(columns):
         yield "With six fields, the first is the second and the last is the weekday. Move the seconds to the front."

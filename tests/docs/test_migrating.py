@@ -1,11 +1,13 @@
-"""The loop that converts APScheduler's stored jobs keeps their times, arguments and pauses."""
+"""What the page promises to users of APScheduler holds, and its loop keeps their jobs' times, arguments and pauses."""
 
+import re
 from datetime import datetime, timezone
 from zoneinfo import ZoneInfo
 
 import pytest
 
 from leaselib import ConfigurationError, Scheduler
+from leaselib.testing import Simulation
 from tests.docs import pages
 
 background = pytest.importorskip("apscheduler.schedulers.background")
@@ -63,3 +65,29 @@ def test_job_that_cannot_be_converted_raises(old, convert, user, weekday):
     old.add_job(remind, "cron", id="remind:42", args=[user], day_of_week=weekday)
     with pytest.raises(ConfigurationError):
         convert()
+
+
+def equivalents(scheduler, method):
+    """Return the methods that the error for one of APScheduler's names."""
+    with pytest.raises(AttributeError) as error:
+        getattr(scheduler, method)
+    return [getattr(scheduler, name) for name in re.findall(r"(\w+)\(", str(error.value))]
+
+
+def test_each_method_for_a_single_job_exists_or_names_its_equivalent():
+    scheduler = Scheduler("memory://")
+    methods = [name for name in dir(background.BackgroundScheduler) if re.fullmatch("[a-z]+_job", name)]
+    assert len(methods) >= 8
+    for method in methods:
+        assert hasattr(scheduler, method) or equivalents(scheduler, method), method
+
+
+def test_equivalents_pause_resume_and_remove_a_job():
+    calls = []
+    scheduler = Scheduler("memory://", catch_up=0)
+    scheduler.cron(hour=6, name="report")(lambda ctx: calls.append(ctx.slot.day))
+    with Simulation(scheduler) as simulation:
+        for method in ("pause_job", "resume_job", "remove_job"):
+            equivalents(scheduler, method)[0]("report")
+            simulation.advance(days=1)
+    assert calls == [2]
