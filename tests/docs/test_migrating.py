@@ -1,7 +1,7 @@
 """What the page promises to users of APScheduler holds, and its loop keeps their jobs' times, arguments and pauses."""
 
 import re
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -18,6 +18,10 @@ START = datetime(2100, 1, 4, 9, 7, tzinfo=timezone.utc)
 
 def remind(user, text="Tea"):
     """Stand for the function of a stored job."""
+
+
+def mail(user, **headers):
+    """Stand for a function that takes any keywords."""
 
 
 @pytest.fixture
@@ -65,6 +69,26 @@ def test_job_that_cannot_be_converted_raises(old, convert, user, weekday):
     old.add_job(remind, "cron", id="remind:42", args=[user], day_of_week=weekday)
     with pytest.raises(ConfigurationError):
         convert()
+
+
+def test_converted_function_receives_its_further_keywords(old, convert):
+    old.add_job(mail, "date", id="remind:42", args=[42], kwargs={"cc": "boss"}, run_date=START)
+    assert convert().kwargs == {"user": 42, "cc": "boss"}
+
+
+def test_slot_that_passed_before_the_conversion_is_rerun_once(old, load_example):
+    slot = datetime(2100, 1, 4, 6, tzinfo=PARIS)
+    job = old.add_job(remind, "cron", id="remind:42", args=[42], hour=6, next_run_time=slot)
+    calls = []
+    scheduler = Scheduler("memory://")
+    scheduler.handler("remind")(lambda ctx, user: calls.append(ctx.slot))
+    (rerun,) = (span for span in pages.code_spans(pages.read("migrating.md")) if "next_run_time)" in span)
+    with Simulation(scheduler, at=slot + timedelta(minutes=10)) as simulation:
+        load_example(pages.example("migrating.md", "def convert"))["convert"](old, scheduler)
+        simulation.advance(minutes=1)
+        eval(rerun, {"scheduler": scheduler, "job": job})
+        simulation.advance(hours=1)
+    assert calls == [slot]
 
 
 def equivalents(scheduler, method):
