@@ -42,6 +42,14 @@ def finding_for(store, topic):
     return finding
 
 
+@pytest.mark.parametrize(("expiring_keys", "is_reported"), [([0, 0], True), ([0, 7], False), ([7, 0], False)])
+def test_full_server_is_reported_only_if_no_database_has_keys_to_evict(expiring_keys, is_reported):
+    databases = {f"db{number}": f"keys=9,expires={count},avg_ttl=0" for number, count in enumerate(expiring_keys)}
+    info = server_info(maxmemory="1050000", maxmemory_policy="volatile-lru", **databases)
+    usage = _diagnostics.memory_usage(info, None)
+    assert bool(usage and usage.warning) is is_reported
+
+
 @pytest.mark.parametrize(
     ("changes", "wait_replicas", "expected"),
     [

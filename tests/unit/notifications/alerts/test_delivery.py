@@ -5,6 +5,8 @@ import threading
 import pytest
 
 from leaselib import MemoryStore, StoreError
+from leaselib._model.entries import EntryKind
+from leaselib._model.requests import ListEntries
 from leaselib._notifications.alerts import budget, watchdog
 from tests.support.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
@@ -33,6 +35,32 @@ class SilentStore(MemoryStore):
             self._release.wait(WAIT_S)
             raise StoreError("The server did not respond.", transient=True)
         return super().send_batch(requests, timeout)
+
+
+class SlowStore(MemoryStore):
+    """Keeps the alert thread waiting for its first request that contains a text."""
+
+    def __init__(self, release, text):
+        super().__init__()
+        self.is_waiting = threading.Event()
+        self._release = release
+        self._text = text
+
+    def send_batch(self, requests, timeout=10):
+        if threading.current_thread().name.endswith("alerts") and self._text in str(requests):
+            self.is_waiting.set()
+            self._release.wait(WAIT_S)
+        return super().send_batch(requests, timeout)
+
+
+def alert_delivery(app):
+    return app.scheduler._internals.launcher.runtime.events.alerts
+
+
+def queue_failure(app, job):
+    """Make a job fail while the alert thread is busy."""
+    app.run(lambda: 1 / 0, name=job)
+    until(lambda: job in repr(alert_delivery(app)._queue.copy()), "the queued event")
 
 
 def test_log_names_a_stuck_function_and_the_next_one_waits_its_turn(caplog, monkeypatch, release):
@@ -73,6 +101,35 @@ def test_quick_stop_waits_for_an_alert_that_a_silent_store_holds_up(monkeypatch,
         assert store.is_waiting.wait(WAIT_S)
         app.scheduler.stop(0)
         assert len(subjects) == 1
+
+
+def test_quick_stop_waits_for_an_event_that_the_busy_alert_thread_has_not_seen(monkeypatch, release):
+    store, subjects = SlowStore(release, "ListEntries"), []
+    overtime_ms = budget.StoreBudget.overtime_ms
+    monkeypatch.setattr(budget.StoreBudget, "overtime_ms", lambda self: release.set() or overtime_ms(self))
+    with started(store, settings=QUICK_STOP) as app:
+        app.scheduler.on_problem(lambda subject, text: subjects.append(subject))
+        alert_delivery(app).resume()
+        assert store.is_waiting.wait(WAIT_S)
+        queue_failure(app, "billing")
+        app.scheduler.stop(0)
+        assert len(subjects) == 1
+
+
+def test_stop_saves_a_queued_event_before_it_sends_a_saved_alert(release):
+    store, saved_counts = SlowStore(release, "sending"), []
+
+    def count_saved(subject, text):
+        saved_counts.append(len(store.send_request(ListEntries(EntryKind.UNSENT_ALERTS))))
+
+    with started(store) as app:
+        app.scheduler.on_problem(count_saved)
+        app.run(lambda: 1 / 0, name="report")
+        assert store.is_waiting.wait(WAIT_S)
+        queue_failure(app, "billing")
+        alert_delivery(app).hurry(WAIT_S * 1000)
+        release.set()
+    assert saved_counts == [2, 1]
 
 
 def test_wait_for_alerts_counts_against_the_time_for_pings(caplog, monkeypatch, release):
