@@ -1,10 +1,4 @@
-"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`.
-
-A *topic* is what an alert is about, usually a job or a handler. The *quiet period* is the hour after it was sent. A
-*key* combines an alert function, a kind and a topic, and identifies an alert. A *marker* is a further key that the
-ledger records as sent, although it has no alert of its own. Instances of different releases share keys and markers, so
-their form must not change.
-"""
+"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`. `ledger` defines the terms."""
 
 from __future__ import annotations
 
