@@ -45,11 +45,12 @@ class ExtraRuns(StartingAction):
         if is_waiting_one_off(state) and due_ms is not None and due_ms > to_ms(run.slot):
             with invoked_as(self._store._invocation):
                 _log.warning(
-                    "Job %r has started, and will run again at its scheduled time, %s. To run a one-off only once, "
-                    "move it instead, with %s or reschedule(name, 'now'). To cancel the second run, delete the job.",
+                    "Job %r has started, and will run again at its scheduled time, %s. To prevent that, wait until "
+                    "this run has succeeded, and then use %s or delete_job(%r).",
                     job,
                     format_iso(from_ms(due_ms)),
-                    suggest_command("reschedule --at now", job),
+                    suggest_command("delete", job),
+                    job,
                 )
         return run
 

@@ -25,11 +25,12 @@ class Site:
 
         self.export = export
 
-    def create(self, how):
-        """Store a one-off that is due now, and return its name."""
+    def create(self, how, delay=0):
+        """Store a one-off, and return its name."""
         if how == "enqueue":
-            return self.scheduler.enqueue("export", kwargs={"user": 42})
-        self.scheduler.put_job("export:42", "export", At(self.simulation.now), kwargs={"user": 42})
+            return self.scheduler.enqueue("export", kwargs={"user": 42}, delay=delay)
+        when = self.simulation.now + timedelta(seconds=delay)
+        self.scheduler.put_job("export:42", "export", At(when), kwargs={"user": 42})
         return "export:42"
 
     def follow(self, error, pattern, **variables):
@@ -121,11 +122,24 @@ def test_unreadable_one_off_that_has_run_is_not_repeated(site, how):
     assert (site.exported, site.scheduler.get_job(name)) == ([42], None)
 
 
-def test_handler_that_should_run_on_start_runs_at_each_start(site):
+@pytest.mark.parametrize("how", ["enqueue", "put_job"])
+def test_waiting_one_off_that_was_run_early_is_not_repeated(site, how, caplog):
+    site.scheduler.run_now(site.create(how, delay=600))
+    site.simulation.advance(minutes=1)
+    site.follow(caplog.text, r"(delete_job\(.*?\))")
+    site.simulation.advance(hours=1)
+    assert site.exported == [42]
+
+
+def test_function_that_should_run_on_start_runs_once():
+    site = Site()
     with pytest.raises(ConfigurationError) as raised:
         site.scheduler.handler("export", run_on_start=True)
-    method = re.search(r"Call (\w+)\(\) at startup", str(raised.value))[1]
-    for _ in range(2):
-        getattr(site.scheduler, method)("export", kwargs={"user": 42})
+
+    def refresh():
+        site.export(42)
+
+    site.follow(raised.value, r"as in scheduler\.(.*)\.$", func=refresh, schedule=Every(hours=1))
+    with site.simulation:
         site.simulation.advance(minutes=1)
-    assert site.exported == [42, 42]
+    assert site.exported == [42]
