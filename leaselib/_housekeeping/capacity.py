@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -85,12 +86,10 @@ class CapacityCheck:
 
     def _with_useful_advice(self, warning: Finding) -> Finding:
         """Leave out `delete --finished` if it would keep all of the oldest finished jobs, as after a newsletter."""
-        try:
+        with suppress(StoreError):
             finished = self._store.send_request(FindJobs("expires", limit=FINISHED_SAMPLE)).jobs
-        except StoreError:
-            return warning
-        if finished and not any(generated_names.split(member.job) for member in finished):
-            return replace(warning, advice=without_commands(warning.advice))
+            if finished and not any(generated_names.split(member.job) for member in finished):
+                return replace(warning, advice=without_commands(warning.advice))
         return warning
 
     def _save(self, last_warning: LastWarning) -> None:

@@ -19,7 +19,6 @@ RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
-LIMIT_RUNS = "To limit runs, set max_runtime."
 AFTER_RESTART = (
     "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
     "or a newer slot is due."

@@ -124,7 +124,7 @@ groups:
             restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, or
             a newer slot is due. If work is then listed as failed or lost, use `leaselib rerun URL --missing`. Cancel a
             run only if it must not start again: a repair leaves cancelled work out, so you can rerun it only by its
-            slot. To limit runs, set max_runtime.
+            slot.
 
       - alert: LeaselibSchedulerStalled
         expr: group by (job, instance) (leaselib_scheduler_stalled == 1)

@@ -9,11 +9,13 @@ import pytest
 
 from leaselib import At, Every, Scheduler, integrations
 from leaselib._monitoring import remedies, survey
+from leaselib._notifications.alerts.texts import Incident, build_alert
 from leaselib.cli import run_command
 from leaselib.dashboard import dashboard
+from leaselib.events import Event
 from leaselib.testing import Simulation
 from tests.docs import pages
-from tests.support.dashboard import allow_all, fetch
+from tests.support.dashboard import allow_all, fetch, hidden_fields
 from tests.support.job_records import START
 
 HOUR = timedelta(hours=1)
@@ -100,7 +102,7 @@ def simulation(site):
         ),
         ("LeaselibBacklogGrowing", [remedies.BACKLOG]),
         ("LeaselibHandlerMissing", [remedies.NO_INSTANCE]),
-        ("LeaselibJobBlocked", [remedies.STUCK_RUN, remedies.advise_after_restart(), remedies.LIMIT_RUNS]),
+        ("LeaselibJobBlocked", [remedies.STUCK_RUN, remedies.advise_after_restart()]),
     ],
 )
 def test_prometheus_rule_ends_with_the_advice_of_the_source(name, parts):
@@ -220,3 +222,131 @@ def test_search_that_is_too_long_is_refused_and_a_shorter_one_finds_the_job(site
     assert response.status == 414
     assert "Search for a shorter argument" in response.text
     assert "report:1" in site.page("/upcoming?handler=report&q=id%3D7")
+
+
+def test_advice_on_a_slow_run_does_not_make_a_second_call_start(site, simulation):
+    """With `max_runtime`, another instance calls a slow function again, unless that checks for an abort."""
+    site.add_report("code", period=timedelta(seconds=10))
+    site.fault = lambda ctx: ctx.slot == START + HOUR and ctx.sleep(240)
+    simulation.advance(minutes=65)
+    for text in (site.alerts["report is blocked by a long run"], rule("LeaselibJobBlocked")):
+        assert "let it finish" in text
+        assert "max_runtime" not in text
+    assert site.done.count(START + HOUR) == 1
+
+
+def test_dismissal_in_the_log_says_that_it_covers_earlier_downtimes(site, simulation, caplog):
+    site.add_report("code")
+    for _ in range(2):
+        simulation.advance(minutes=1)
+        site.scheduler.stop()
+        simulation.advance(minutes=130)
+        simulation.start()
+    simulation.advance(minutes=1)
+    assert sum(slots.count for slots in site.scheduler.view("report").lost) == 4
+    *_, command = re.findall("drop all of the job's lost slots with `leaselib (.+?)`", caplog.text)
+    site.command(command)
+    assert (site.scheduler.view("report").lost, site.done) == ((), [])
+
+
+def test_advice_after_a_loss_of_data_repeats_no_mail(site, simulation):
+    site.scheduler.handler("report")(site.report)
+    times = [START + HOUR, START + 2 * HOUR]
+    event = Event("store_error", job=None, slot=None, attempt=None, token=None, at=START, runner="a", reason="reset")
+    alert = build_alert(Incident(event), "shop")
+    site.scheduler.put_jobs((f"report:{time:%H}", "report", At(time)) for time in times)
+    simulation.advance(minutes=61)
+    site.scheduler.stop()
+
+    emptied = Scheduler("memory://")
+    emptied.handler("report")(site.report)
+    if re.search("Put again only .* still to be done", alert.advice):
+        times = [time for time in times if time not in site.done]
+    with Simulation(emptied, at=simulation.now) as afterwards:
+        emptied.put_jobs((f"report:{time:%H}", "report", At(time)) for time in times)
+        afterwards.advance(hours=1)
+    assert site.done == [START + HOUR, START + 2 * HOUR]
+
+
+def test_import_that_leaves_a_job_out_needs_no_second_import(site, simulation, tmp_path, capsys):
+    old = Scheduler("memory://")
+    old.put_job("report:1", "report", Every(days=1))
+    old.put_job("report:2", "report", At(START + HOUR / 2))
+    assert run_command(["export", "--output", f"{tmp_path}/jobs.jsonl"], "memory://", old.store) == 0
+    site.add_report("put_job")
+    assert run_command(["import", f"{tmp_path}/jobs.jsonl"], site.url, site.scheduler.store) == 1
+    assert "Do not import the file elsewhere" in " ".join(capsys.readouterr().err.split())
+    simulation.advance(minutes=61)
+    assert site.done == [START + HOUR / 2, START + HOUR]
+
+
+def test_one_off_in_code_runs_once_at_the_time_that_the_error_suggests(site, simulation, capsys):
+    site.scheduler.add(site.report, At(START + HOUR), name="report")
+    simulation.advance(minutes=1)
+    assert run_command(["reschedule", "report", "--at", "now"], site.url, site.scheduler.store) != 0
+    time = re.search(r"such as (\w+)\.", " ".join(capsys.readouterr().err.split()))[1]
+    site.command(f"reschedule report --at {time}")
+    simulation.advance(hours=2)
+    assert len(site.done) == 1
+
+
+@pytest.mark.parametrize("origin", ["enqueue", "put_job"])
+@pytest.mark.parametrize("is_wanted", [True, False])
+def test_jobs_of_a_renamed_handler_are_run_or_discarded(site, simulation, origin, is_wanted):
+    if origin == "enqueue":
+        site.scheduler.enqueue("old")
+    else:
+        site.scheduler.put_job("old:1", "old", At(START))
+    simulation.advance(minutes=5)
+    assert "1 overdue" in site.command("status")
+    if is_wanted:
+        decorator = re.search(r"`@(scheduler.handler.+?)`", section("troubleshooting.md", "A job does not run"))[1]
+        eval(decorator, {"scheduler": site.scheduler})(site.report)
+    else:
+        command = re.search("`leaselib (delete .+?)`", section("monitoring.md", "Removed jobs"))[1]
+        site.command(f"{command.replace('NAME', 'old')} --yes")
+    simulation.advance(minutes=1)
+    assert "0 overdue" in site.command("status")
+    assert len(site.done) == is_wanted
+
+
+def test_one_off_that_a_pause_has_made_too_late_is_run_by_a_repair(site, simulation):
+    site.scheduler.handler("report", max_late=60)(site.report)
+    site.scheduler.put_job("report:1", "report", At(START + HOUR))
+    site.command("pause report:1 --until 2h")
+    simulation.advance(hours=3)
+    assert site.done == []
+    assert "`max_late` needs a repair" in section("managing-jobs.md", "Pause and resume")
+    site.run_commands(site.command("status"))
+    assert site.done == [START + HOUR]
+
+
+def test_button_that_the_manual_names_drops_the_reruns_that_a_command_has_queued(site, simulation):
+    site.add_report("code")
+    site.fault = lambda ctx: 1 / 0
+    simulation.advance(hours=3, minutes=1)
+    site.fault = None
+    site.command("pause report")  # This holds the queue, as a slow rerun would.
+    site.command("rerun --missing --detach")
+    assert site.scheduler.view("report").queued_reruns == 3
+
+    label = re.search(r"click \*\*(.+?)\*\*", section("managing-jobs.md", "Cancel a run"))[1]
+    app = dashboard(site.scheduler.store, authorize=allow_all)
+    page = fetch(app, "/repair")
+    assert label in page.text
+    fetch(app, "/act", hidden_fields(page.body, "stop_all_repairs"))
+    site.command("resume report")
+    simulation.advance(minutes=10)
+    assert site.done == []
+
+
+def test_slot_whose_work_a_debugging_run_has_done_is_not_repeated(site, simulation):
+    site.add_report("code")
+    site.fault = lambda ctx: 1 / 0
+    simulation.advance(minutes=61)
+    site.fault = None
+    site.command("run report")
+    if "#dismiss-slots" in section("troubleshooting.md", "A run failed"):
+        site.command("dismiss report 2026-03-02T01:00Z")
+    site.command("rerun --missing")
+    assert len(site.done) == 1

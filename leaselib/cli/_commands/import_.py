@@ -67,8 +67,8 @@ def _report_conflicts(conflicts: list[str]) -> ExitCode:
     for conflict in conflicts:
         print_error(f"{conflict} has other state in this store than in the file.")
     print_error(
-        "An import never changes what the store already has. To restore the whole file, import it into an empty "
-        "namespace, as with URL?namespace=NAME."
+        "An import never changes what the store already has, so these keep their state. The store has the file's other "
+        "jobs now. Do not import the file elsewhere too, or they run twice."
     )
     return ExitCode.FAILURE
 

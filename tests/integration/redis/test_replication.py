@@ -1,12 +1,13 @@
 """The wait_replicas option, and requests that reach a replica."""
 
+import re
 import time
 from datetime import timedelta
 from functools import partial
 
 import pytest
 
-from leaselib import Every, StoreError
+from leaselib import At, Every, Scheduler, StoreError
 from leaselib._model.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.deadlines import deadline
@@ -104,6 +105,15 @@ def test_stalled_replica_blocks_wins_finishes_and_probes(primary, replica, repli
 
 def test_probe_waits_for_replicas(primary, connect):
     assert_unreplicated(connect(primary.url(), wait_replicas=1, wait_timeout=0.01).probe)
+
+
+def test_putting_the_job_that_an_unreplicated_enqueue_names_stores_it_once(primary, connect):
+    with pytest.raises(StoreError, match="replace=False") as caught:
+        Scheduler(connect(primary.url(), wait_replicas=1, wait_timeout=0.01)).enqueue("mail", retention=0)
+    name = re.search("The job '(.+?)'", str(caught.value))[1]
+    store = connect(primary.url())
+    store.put_job(name, "mail", At(store.now()), retention=0, replace=False)
+    assert [job.name for job in store.find_jobs(handler="mail")] == [name]
 
 
 def test_replica_wait_is_limited_by_the_request_timeout(primary, connect):
