@@ -44,7 +44,8 @@ def describe_change_to_one_off(job: str, failed_slots: Sequence[int]) -> str | N
     example = suggest_command("rerun", job, format_iso(from_ms(failed_slots[0])))
     return (
         f"It is now a one-off, so these slots may be dropped from its missing work: {describe([], failed_slots)}. If "
-        f"you need their work, rerun each after the one-off has run, as in {example}."
+        f"you need their work, rerun each after the one-off has run, as in {example}. Ignore the warning that the slot "
+        "has already succeeded."
     )
 
 

@@ -47,16 +47,11 @@ class _Progress:
 
     def next_batch(self) -> Sequence[CommittedJob]:
         goes_alone = self.earlier_jobs + self.stored < UNBATCHED_JOBS
-        if goes_alone:
-            return self.jobs[self.stored : self.stored + 1]
-        jobs = self.jobs[self.stored : self.stored + BATCH_SIZE]
+        jobs = self.jobs[self.stored : self.stored + (1 if goes_alone else BATCH_SIZE)]
         return next(batched_by_bytes(jobs, BATCH_SIZE, BYTES_PER_BATCH, lambda job: job.put.request_bytes()), [])
 
     def describe_rest(self) -> str:
-        """Name the next jobs, which include all that may have been sent, and count the rest of the commit.
-
-        The text is empty if no job is known to be missing.
-        """
+        """Name the next jobs, including all that may have been sent, and count the rest. Return "" if none is left."""
         stored = self.stored  # The writing thread may go on meanwhile.
         named = [job.put for job in self.jobs[stored : stored + BATCH_SIZE]]
         unnamed = len(self.jobs) - stored - len(named) + self.count_later_jobs()
