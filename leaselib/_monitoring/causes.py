@@ -41,17 +41,13 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     load = f"The instances with {subject} last reported using {busy} of their {total} threads."
     if busy >= total:
         return Cause(f"It is waiting for a thread. {load} {remedies.BACKLOG}", waits_for_worker=True)
-    if job.handler is not None:
-        text = (
-            "No instance started this run. If many jobs are due, it is behind a backlog, even if some threads look "
-            f"free between short jobs. {load} {remedies.BACKLOG} If few jobs are due, check the instances' connections "
-            f"to the store; {last.name} was last seen at {format_utc(last.seen)}."
-        )
-        return Cause(text, waits_for_worker=busy > 0)
-    return Cause(
-        f"No instance started this run. The instances with {subject} ({len(running)}) may be busy or unable to "
-        f"reach the store; {last.name} was last seen at {format_utc(last.seen)}."
-    )
+    unavailable = f"unable to reach the store; {last.name} was last seen at {format_utc(last.seen)}"
+    if job.handler is None:
+        cause = f"The instances with {subject} ({len(running)}) may be busy or {unavailable}."
+    else:  # One sample of short jobs rarely shows every thread busy, so free threads do not rule out a backlog.
+        otherwise = "check the store's speed" if busy else f"the instances may be {unavailable}"
+        cause = f"If many jobs are due, it is behind a backlog. {load} {remedies.BACKLOG} Otherwise, {otherwise}."
+    return Cause(f"No instance started this run. {cause}", waits_for_worker=busy > 0)
 
 
 def format_utc(time: datetime) -> str:

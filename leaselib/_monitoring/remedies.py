@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from leaselib._util.suggestions import commands_reach_store, suggest_command
 
 BACKLOG = (
-    "If this lasts, raise max_workers or add instances. If a handler sets its own max_workers, check whether its calls "
-    "are slow or failing before you raise that."
+    "If this lasts, check for slow or failing calls, then add instances or raise the scheduler's or handler's "
+    "max_workers."
 )
 NO_INSTANCE = "Start an instance that has the job or its handler."
 NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempts allows no further one."

@@ -100,8 +100,8 @@ groups:
         annotations:
           summary: "The jobs of {{ $labels.job_name }} become due faster than they are run"
           description: >-
-            The oldest has waited {{ $value | humanizeDuration }}. If this lasts, raise max_workers or add instances. If
-            a handler sets its own max_workers, check whether its calls are slow or failing before you raise that.
+            The oldest has waited {{ $value | humanizeDuration }}. If this lasts, check for slow or failing calls, then
+            add instances or raise the scheduler's or handler's max_workers.
 
       - alert: LeaselibHandlerMissing
         expr: group by (job, job_name) (leaselib_handler_overdue_jobs > 0 and leaselib_handler_instances == 0)
