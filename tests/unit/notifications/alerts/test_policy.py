@@ -200,6 +200,28 @@ def test_closing_instance_tries_only_once_to_save_an_alert(scripted, instance):
     assert (instance.subjects, instance.alerts.due_ms()) == (["own failed"], None)
 
 
+@pytest.mark.parametrize("is_closing", [False, True])
+def test_stopping_instance_sends_its_newest_unsaved_alert_first(scripted, instance, is_closing):
+    scripted.store.fail(ListEntries, outage(), times=ALWAYS)
+    for job in ("report", "backup", "billing"):
+        instance.emit("failed", job)
+        scripted.sleep(1)
+    instance.alerts.hurry(5_000)
+    if is_closing:
+        instance.alerts.close()
+    instance.wait(0)
+    assert instance.subjects == ["billing failed", "backup failed", "report failed"]
+
+
+def test_unsaved_alert_that_gathers_lost_slots_holds_up_no_other_during_a_stop(scripted, instance):
+    scripted.store.fail(ListEntries, outage(), times=ALWAYS)
+    instance.emit("failed")
+    instance.emit("skip", reason="missed")
+    instance.alerts.hurry(5_000)
+    instance.wait(0)
+    assert instance.subjects == ["own failed"]
+
+
 def test_closing_instance_leaves_an_alert_that_a_rival_is_sending(scripted, instance):
     key = Instance(scripted).fail_to_send("failed")
     scripted.store.send_request(PutEntry(EntryKind.ALERTS, f"{key}/rival", "sending"))
