@@ -78,7 +78,7 @@ def command_warnings(job: JobLine, variables: Mapping[str, str]) -> Iterator[str
     if _DATE_TEST.search(command):
         yield (
             "The run fails whenever this test of the date is false, and a later repair would repeat the command. Write "
-            "`TEST || exit 0; COMMAND`, or use a schedule such as `0 9 * * mon#1` or `0 9 L * *`."
+            "`if TEST; then COMMAND; fi`, or use a schedule such as `0 9 * * mon#1` or `0 9 L * *`."
         )
     if "TZ" in variables and not variables.get("CRON_TZ"):
         yield "TZ applies only to the command. To set the schedule's time zone, use CRON_TZ."
@@ -112,7 +112,7 @@ def _background_warnings(command: str, shell: str) -> Iterator[str]:
     if "&>" in code and Path(os.path.realpath(shutil.which(native(shell)) or "")).name == "dash":
         yield (
             "This shell reads &> as & and >, so the command runs in the background and is killed. Write `> FILE 2>&1`, "
-            "or set SHELL=/bin/bash."
+            "or `>> FILE 2>&1` to append, or set SHELL=/bin/bash."
         )
 
 

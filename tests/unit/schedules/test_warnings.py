@@ -10,6 +10,7 @@ import pytz
 
 from leaselib import At, ConfigurationError, Cron, Every, Schedule, Scheduler
 from leaselib.schedules import explain_schedule, parse_schedule, schedule_warnings
+from leaselib.testing import Simulation
 
 PARIS = ZoneInfo("Europe/Paris")
 SKIPPED = datetime(2040, 3, 25, 2, 30, tzinfo=PARIS)
@@ -132,3 +133,19 @@ def test_custom_schedule_explains_itself_and_has_no_warnings() -> None:
 
 def test_end_date_after_the_last_slot_leaves_nothing_out() -> None:
     assert schedule_warnings(Cron(hour=9, year=2040, end="2041-01-01", tz=PARIS)) == []
+
+
+@pytest.mark.parametrize("minutes_after_run", [-61, 61])
+@pytest.mark.parametrize(("start", "month"), [("2039-07-01 09:00", 12), ("2040-01-01 09:00", 7)])
+def test_change_to_local_time_over_an_hour_from_a_run_keeps_one_run_a_day(start, month, minutes_after_run):
+    days = []
+    scheduler = Scheduler("memory://")
+    scheduler.handler("report")(lambda ctx: days.append(ctx.slot.day))
+    in_utc = Every(days=1, start=start, tz=PARIS)
+    first_day = datetime(2040, month, 1, tzinfo=PARIS)
+    with Simulation(scheduler, at=first_day) as simulation:
+        scheduler.put_job("report", "report", in_utc)
+        simulation.advance_to(in_utc.next(first_day) + timedelta(days=1, minutes=minutes_after_run))
+        scheduler.put_job("report", "report", Every(days=1, start=start, tz=PARIS, local_time=True))
+        simulation.advance_to(first_day + timedelta(days=3))
+    assert days == [1, 2, 3]
