@@ -136,9 +136,10 @@ def how_to_free_memory() -> str:
     return (
         "Increase maxmemory or the size of your plan, or delete finished jobs. "
         f"{suggest_command('delete --finished')} deletes only those from enqueue() that have succeeded. "
-        "Jobs from put_job() or put_jobs() run again if you delete them and then put them again, so follow "
+        "Jobs from put_job() or put_jobs() run again if they are put again after their deletion or expiry, so follow "
         '"When Redis fills up" in the manual. '
-        "To keep new jobs for less time, pass a shorter retention to enqueue(), put_job() or StoredJob."
+        "To keep new jobs for less time, pass a shorter retention to enqueue(), put_job() or StoredJob. "
+        "It must outlast any repair of the job that puts them."
     )
 
 

@@ -11,6 +11,7 @@ import sqlite3
 from pathlib import Path
 
 from leaselib.errors import StoreError
+from leaselib.stores._finding import MOVING_ADVICE
 
 OLDEST_LIBRARY = (3, 15, 0)
 """The first version of SQLite with row values."""
@@ -29,8 +30,8 @@ _NO_ACCESS = ("unable to open", "attempt to write a readonly")
 _TRANSIENT_ADVICE = "The operation can be retried. If the error persists, check for a full or slow disk."
 _LOCK_ADVICE = (
     "Another connection has an open transaction that writes to the file, and SQLite allows one writer at a time. "
-    "Commit sooner, for example after put_job(connection=...), ctx.confirm() or ctx.finish(), "
-    "or give leaselib its own file. If no transaction stays open for that long, check for a slow disk."
+    "Commit sooner, for example after put_job(connection=...), ctx.confirm() or ctx.finish(), or give leaselib its "
+    f"own file. {MOVING_ADVICE} If no transaction stays open for that long, check for a slow disk."
 )
 _SLOW_DISK_ADVICE = "No other connection held the file's lock, so check for a slow disk or an overloaded machine."
 _PATH_ADVICE = (
