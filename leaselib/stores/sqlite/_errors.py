@@ -42,7 +42,8 @@ _PATH_ADVICE = (
 _DAMAGE_ADVICE = (
     "The file was not modified. Check that the path is correct. If the file is damaged, stop all programs that use it "
     "and run PRAGMA integrity_check. Then restore it from a backup, or move it away with its -wal and -shm files. "
-    "A new file has no stored jobs, and a backup can repeat the jobs that have run since."
+    "A backup can repeat the jobs that have run since. A new file has no stored jobs, and jobs in code can repeat "
+    "their latest slot unless you start with catch_up=0."
 )
 
 
