@@ -40,8 +40,7 @@ def test_rolling_deploys_alone_leave_every_slot_promised():
 
 @pytest.mark.release
 def test_search_notices_attendance_that_is_not_passed_on(monkeypatch):
-    report = Attendance.report
-    monkeypatch.setattr(Attendance, "report", lambda self, handlers, group: report(self, handlers, "no such group"))
+    monkeypatch.setattr(Attendance, "pass_on", lambda *_: None)
     assert any(run_seed(seed)[1].violations for seed in range(100))
 
 

@@ -114,18 +114,9 @@ def is_promised(plan, job, slot_ms):
         deadline_ms = slot_ms + min(job.max_late_ms(instance.release), job.gap_ms or math.inf)
         has_job_in_time = end_of_first_chance_ms(instance.up_ms, outages) <= jitter_end_ms
         can_start_it = end_of_first_chance_ms(jitter_end_ms, outages + plan.busy) < min(instance.down_ms, deadline_ms)
-        if has_job_in_time and can_start_it and not _is_second_since_a_change(plan, instance, job, slot_ms):
+        if has_job_in_time and can_start_it:
             return True
     return False
-
-
-def _is_second_since_a_change(plan, instance, job, slot_ms):
-    """Return whether the instance can know only instances that changed the jobs in code after the slot."""
-    if job.is_stored or not instance.release:
-        return False
-    old_release_ended_ms = max(other.down_ms for other in plan.instances if not other.release)
-    new_release_began_ms = min(other.up_ms for other in plan.instances if other.release)
-    return slot_ms < new_release_began_ms + plan.reaction_ms and old_release_ended_ms <= instance.up_ms
 
 
 def run_seed(seed):

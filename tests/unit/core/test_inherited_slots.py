@@ -113,15 +113,27 @@ def test_downtime_is_passed_on_too():
     assert site.outcome() == (0, True)
 
 
-def test_another_program_does_not_hide_downtime():
-    site = Site()
-    site.instance(JobSpec("other", Every(days=7), job_options({})), name="other program")
+@pytest.mark.parametrize("other_job", ["other", "job-1"], ids=["with its own job", "with one of the jobs"])
+def test_another_program_does_not_hide_downtime(other_job):
+    site = Site(jobs=2)
+    site.instance(JobSpec(other_job, DAILY, job_options(OPTIONS)), name="other program", share=0.99)
     old = site.start()
     site.advance_to(-1_000)
     site.shut_down(old)
     site.advance_to(7 * MINUTE_MS)
     site.deploy(8 * MINUTE_MS, site.start())
-    assert site.outcome() == (0, True)
+    assert site.outcome() == (1, True)
+    assert site.calls[0][0] == other_job
+
+
+def test_slot_is_passed_on_by_a_release_that_changes_the_jobs():
+    site = Site()
+    instance = site.start()
+    site.advance_to(5 * MINUTE_MS)
+    site.names.append("added")
+    for minutes in (6, 12, 18):
+        instance = site.deploy(minutes * MINUTE_MS, instance, max_attempts=5)
+    assert site.outcome() == (1, False)
 
 
 def test_instance_that_polls_rarely_attends_its_jobs():
