@@ -350,3 +350,18 @@ def test_slot_whose_work_a_debugging_run_has_done_is_not_repeated(site, simulati
         site.command("dismiss report 2026-03-02T01:00Z")
     site.command("rerun --missing")
     assert len(site.done) == 1
+
+
+@pytest.mark.parametrize(("lease", "slots_done"), [(120, 3), (600, 1)])
+def test_only_a_lease_well_below_the_interval_lets_every_slot_run_after_a_crash(site, simulation, lease, slots_done):
+    def crash(ctx):
+        site.fault = None
+        simulation.kill()
+        ctx.check()
+
+    site.scheduler.add(site.report, Every(minutes=5, start=START + HOUR), name="report", lease=lease)
+    site.fault = crash
+    simulation.advance(minutes=61)
+    simulation.start()
+    simulation.advance(minutes=13)
+    assert len(site.done) == slots_done
