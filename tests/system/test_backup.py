@@ -226,6 +226,26 @@ def test_deleted_mail_is_recovered_from_a_backup(cluster_store, tmp_path, monkey
         assert site.send_the_rest() == sorted([*site.SENT, *site.WAITING, "deleted"])
 
 
+def test_deleted_mail_is_recovered_during_a_restore(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with sqlite_store(tmp_path) as (url, back_up, restore):
+        site = MailSite(url)
+        site.live_through(back_up)
+        run_section("Before a restore", URL=url)
+        restore()
+        site.url = f"{url}?namespace=restored"
+        run_section("After a restore", URL=url, NEW_URL=site.url)
+
+        advice = re.search(r"use `(\w+)` for\s+`(\w+)`, and your old URL for `(\w+)`", section("After a restore"))
+        new_name, target, source = advice.groups()
+        urls = {target: {"NEW_URL": site.url}[new_name], source: url}
+        run_section("Recovering deleted jobs", **urls)
+        site.delete("sent since, and expired")
+        run_span("Recovering deleted jobs", "resume", **urls)
+
+        assert site.send_the_rest() == sorted([*site.SENT, *site.WAITING, "deleted"])
+
+
 def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_path):
     starts, release = [], threading.Event()
 
