@@ -2,7 +2,7 @@
 
 An instance is a started scheduler. Each one reports to the store every 30 seconds; SEEN is the age of its last report.
 Running instances are listed first. An instance that crashed is shown as `up` until 90 seconds after its last report.
-With a hung call, these times are 4 and 12 seconds. THREADS is the number of its threads for jobs, and BUSY is how many
+With a hung call, these times are 4 and 12 seconds. WORKERS is the number of its threads for jobs, and BUSY is how many
 were in use at that report.
 
 Exit codes: 0 on success; 1 if the store is unavailable or the job is unknown.
@@ -25,7 +25,7 @@ from leaselib.cli._rendering.table import Row, format_table
 from leaselib.cli._store import open_existing_store, select_jobs
 from leaselib.stores import Store
 
-COLUMNS = ("INSTANCE", "STATE", "VERSION", "BUSY", "THREADS", "JOBS", "STARTED", "SEEN")
+COLUMNS = ("INSTANCE", "STATE", "VERSION", "BUSY", "WORKERS", "JOBS", "STARTED", "SEEN")
 MAX_MATCHED_JOBS = 1_000
 
 
@@ -74,7 +74,7 @@ def _row(instance: Instance, now: datetime) -> Row:
         "STATE": "up" if instance.alive else "down",
         "VERSION": instance.version,
         "BUSY": str(instance.busy_workers) if instance.alive and instance.busy_workers is not None else "-",
-        "THREADS": str(instance.workers),
+        "WORKERS": str(instance.workers),
         "JOBS": str(instance.job_count),
         "STARTED": format_time(instance.since, now),
         "SEEN": f"{format_duration((now - instance.seen).total_seconds())} ago",

@@ -172,7 +172,7 @@ def test_instances_lists_running_ones_first(cli, db):
     output = cli("instances", db.url).out
     assert_no_control_characters(output)
     assert [line.split()[1:6] for line in output.splitlines()] == [
-        ["STATE", "VERSION", "BUSY", "THREADS", "JOBS"],
+        ["STATE", "VERSION", "BUSY", "WORKERS", "JOBS"],
         ["up", "0.1.0", "-", "4", "1"],
         ["down", "0.1.0", "-", "4", "1"],
     ]
