@@ -7,10 +7,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from leaselib._model import generated_names
 from leaselib._monitoring.display import describe_next_try
 from leaselib._monitoring.failures import cause_key, common_error
-from leaselib._monitoring.listing import SAMPLE_LIMIT, JobCount
+from leaselib._monitoring.listing import JobCount
 from leaselib._monitoring.status import Status, is_stored_one_off, status_of
 from leaselib._monitoring.views import JobView
 
@@ -33,6 +32,7 @@ class Survey:
         backlogs: The number of waiting jobs of each handler of which only the next few were read.
         capped_handlers: The handlers that may have more jobs in trouble than were read. None is the jobs in code.
         handlers: The handlers that are known, whether or not any of their jobs were read.
+        may_hide_missing_work: Whether a job that was not read may have missing work that the summary does not show.
     """
 
     jobs: Sequence[JobView]
@@ -40,20 +40,7 @@ class Survey:
     backlogs: Mapping[str, JobCount] = field(default_factory=dict)
     capped_handlers: Collection[str | None] = ()
     handlers: Collection[str] = ()
-
-    @property
-    def may_hide_missing_work(self) -> bool:
-        """Whether a job that was not read is likely to be one whose missing work no index shows.
-
-        That takes a recurring job that has succeeded after a failure. A backlog from `enqueue` has only one-offs.
-        """
-        if self.is_complete:
-            return False
-        in_code = [job for job in self.jobs if job.handler is None]
-        has_named_backlog = any(
-            job.handler in self.backlogs and not generated_names.split(job.name) for job in self.jobs
-        )
-        return has_named_backlog or len(in_code) >= SAMPLE_LIMIT or bool(self.capped_handlers)
+    may_hide_missing_work: bool = False
 
     def count(self, jobs: Sequence[JobView], status: Status) -> JobCount:
         """Count the jobs in a state, given those among them that were read."""

@@ -28,6 +28,7 @@ from leaselib._monitoring.survey_selection import (
     discover_handlers,
     jobs_to_watch,
     list_waiting_jobs,
+    may_omit_recurring_jobs,
     select_flagged,
 )
 from leaselib._monitoring.views import JobView
@@ -56,13 +57,14 @@ class _RosterBasis(NamedTuple):
 
 
 class _Roster(NamedTuple):
-    """The jobs to read whatever their state, and `Survey.backlogs` and `Survey.handlers`."""
+    """The jobs to read whatever their state, `Survey.backlogs`, `Survey.handlers`, and `may_omit_recurring_jobs`."""
 
     names: list[str]
     backlogs: dict[str, JobCount]
     handlers: Collection[str]
     basis: _RosterBasis | None
     expires_ms: int
+    may_omit_recurring: bool = False
 
 
 class Surveyor:
@@ -94,7 +96,8 @@ class Surveyor:
         names = [*roster.names, *flagged.flags_by_job]
         fingerprints = {name: (fleet_state, flagged.flags_by_job.get(name)) for name in names}
         jobs = [job for job in self._views.refresh(fingerprints, read, self._watched).values() if _exists(job)]
-        survey = Survey(jobs, is_complete, roster.backlogs, flagged.capped_handlers, roster.handlers)
+        may_hide_work = not is_complete and (roster.may_omit_recurring or bool(flagged.capped_handlers))
+        survey = Survey(jobs, is_complete, roster.backlogs, flagged.capped_handlers, roster.handlers, may_hide_work)
         self._watched = jobs_to_watch(survey, now)
         return survey
 
@@ -149,7 +152,8 @@ class _RosterCache:
             handlers = handlers | discover_handlers(listing)
             names, backlogs = list_waiting_jobs(listing, sorted(handlers))
             names += listing.candidates([FindJobs("code")], SAMPLE_LIMIT)
-        roster = self._roster = _Roster(names, backlogs, handlers, basis, now_ms + ROSTER_TTL_MS)
+        may_omit_recurring = total.value > SAMPLE_LIMIT and may_omit_recurring_jobs(listing, total, set(names))
+        roster = self._roster = _Roster(names, backlogs, handlers, basis, now_ms + ROSTER_TTL_MS, may_omit_recurring)
         return roster
 
 

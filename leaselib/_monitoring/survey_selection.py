@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from datetime import datetime
 from typing import NamedTuple
 
+from leaselib._model import generated_names
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
 from leaselib._monitoring.listing import Counts, JobCount, JobFilter, JobListing
@@ -66,6 +67,15 @@ def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[st
             backlogs[handler] = JobCount.up_to(found.total, WAITING_COUNT_LIMIT)
         names += [member.job for member in found.jobs]
     return names, backlogs
+
+
+def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[str]) -> bool:
+    """Return whether a job outside the roster may be recurring, and so have a failure that no index shows.
+
+    Only a name from `enqueue` rules that out. If there were too many jobs to count, their names are not listed either.
+    """
+    names = listing.candidates([FindJobs("all")], total.value)  # Lazy, so listing ends at the first such name.
+    return total.capped or any(name not in roster and not generated_names.split(name) for name in names)
 
 
 def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:
