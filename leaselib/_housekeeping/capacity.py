@@ -4,23 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import replace
 from typing import Any, NamedTuple
 
-from leaselib._model import generated_names
 from leaselib._model.decoding import skip_invalid
 from leaselib._model.entries import Entry, EntryKind
-from leaselib._model.requests import FindJobs, ListEntries, Ping, PutEntry, Request
+from leaselib._model.requests import ListEntries, Ping, PutEntry, Request
 from leaselib._model.time_limits import REQUEST_TIMEOUT_S
 from leaselib._util.clock import to_ms
-from leaselib._util.suggestions import without_commands
-from leaselib.errors import StoreError
 from leaselib.stores import Finding, Store
 
 CHECK_INTERVAL_MS = 600_000
 REMINDER_INTERVAL_MS = 86_400_000
-FINISHED_SAMPLE = 1_000
 NOTABLE_GROWTH = 0.05
 """The share of the capacity by which the usage must grow for a warning to be repeated before its reminder is due."""
 
@@ -79,18 +73,10 @@ class CapacityCheck:
             return
         with self._store.temporary_connections():
             if usage.warning is not None and self._last_warning.needs_another(usage.ratio, self._now_ms):
-                warn(self._with_useful_advice(usage.warning))  # First, because the store may be too full for the write.
+                warn(usage.warning)  # First, because the store may be too full for the write.
                 self._save(LastWarning(self._now_ms, usage.ratio))
             elif usage.ratio < self._last_warning.lowest_ratio:
                 self._save(self._last_warning._replace(lowest_ratio=usage.ratio))
-
-    def _with_useful_advice(self, warning: Finding) -> Finding:
-        """Leave out `delete --finished` if it would keep all of the oldest finished jobs, as after a newsletter."""
-        with suppress(StoreError):
-            finished = self._store.send_request(FindJobs("expires", limit=FINISHED_SAMPLE)).jobs
-            if finished and not any(generated_names.split(member.job) for member in finished):
-                return replace(warning, advice=without_commands(warning.advice))
-        return warning
 
     def _save(self, last_warning: LastWarning) -> None:
         self._store.send_request(PutEntry(EntryKind.OVERDUE_SCAN, self._entry_name, last_warning.encode()))

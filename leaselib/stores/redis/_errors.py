@@ -126,20 +126,19 @@ def to_store_error(error: Exception, masked_url: str) -> StoreError:
             return StoreError(f"{masked_url} {remedy} ({detail})")
     message = f"{masked_url} is unavailable ({detail})"
     if _FULL_SERVER in detail:
-        return StoreError(f"{message}. The server is full. {how_to_free_memory()}", transient=True)
+        shortcut = f"For the jobs from enqueue() that have succeeded, use {suggest_command('delete --finished')}."
+        return StoreError(f"{message}. The server is full. {how_to_free_memory()} {shortcut}", transient=True)
     hints = [advice for pattern, advice in _TRANSIENT_ADVICE.items() if re.search(pattern, detail)]
     return StoreError(". ".join([message, *hints[:1]]), transient=True)
 
 
 def how_to_free_memory() -> str:
-    """Return the remedies for a server that is full or nearly so. The command loses no waiting job."""
+    """Return the remedies for a server that is full or nearly so. No one command deletes every kind of job."""
     return (
-        "Increase maxmemory or the size of your plan, or delete finished jobs. "
-        f"{suggest_command('delete --finished')} deletes only those from enqueue() that have succeeded. "
-        "Jobs from put_job() or put_jobs() run again if they are put again after their deletion or expiry, so follow "
-        '"When Redis fills up" in the manual. '
+        'Increase maxmemory or the size of your plan, or delete finished jobs as in "When Redis fills up" in the '
+        "manual. Jobs from put_job() or put_jobs() run again if they are put again after their deletion or expiry. "
         "To keep new jobs for less time, pass a shorter retention to enqueue(), put_job() or StoredJob. "
-        "It must outlast any repair of the job that puts them."
+        "If another job puts them, keep them longer than the time in which you might rerun that job."
     )
 
 

@@ -52,7 +52,7 @@ def test_instance_sends_an_alert(primary, connect, caplog):
     fill(primary.client())
     subject, text = wait_for_alert(connect(primary.url()))
     assert subject == "The job store is nearly full"
-    assert "--finished" in text
+    assert how_to_free_memory() in text
     assert caplog.text.count(subject) == 1
 
 
@@ -104,12 +104,9 @@ def test_alert_leads_to_a_command_that_deletes_only_the_sent_mails(server, store
     waiting = add_mails(store, origin)
     fill(server.client())
     _, text = wait_for_alert(store)
-    commands = re.findall("`leaselib (.+?)`", text)
-    if not commands:
-        heading = re.search('"(.+)" in the manual', text)[1]
-        section = pages.read("redis.md").split(f"## {heading}\n")[1].split("\n## ")[0]
-        commands = re.findall(f"leaselib (.+) # .*{origin}", section)
-    (command,) = commands
+    heading = re.search('"(.+)" in the manual', text)[1]
+    section = pages.read("redis.md").split(f"## {heading}\n")[1].split("\n## ")[0]
+    (command,) = re.findall(f"leaselib (.+) # .*{origin}", section)
     subcommand, _, *options = shlex.split(command)
     server.client().config_set("maxmemory", 1)
     assert run_command([subcommand, *options, "--yes"], server.url(), store) == 0
