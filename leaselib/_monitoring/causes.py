@@ -33,7 +33,7 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
         return Cause(f"An instance with {subject} cannot run this job: {unrunnable}")
     if len(job.hung_instances) == len(running):
         names = ", ".join(sorted(instance.name for instance in running))
-        return Cause(f"Too many calls of {subject} are hung. Fix the cause, then restart {names}.")
+        return Cause(f"Too many calls of {subject} are hung. {remedies.RESTART} {names}.")
     first_start = min(instance.since for instance in running)
     if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):
         return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")
@@ -45,8 +45,8 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     if job.handler is None:
         cause = f"The instances with {subject} ({len(running)}) may be busy or {unavailable}."
     else:  # One sample of short jobs rarely shows every thread busy, so free threads do not rule out a backlog.
-        otherwise = "check the store's speed" if busy else f"the instances may be {unavailable}"
-        cause = f"If many jobs are due, it is behind a backlog. {load} {remedies.BACKLOG} Otherwise, {otherwise}."
+        other = "check the store's speed" if busy else f"the instances may be {unavailable}"
+        cause = f"If many jobs are due, it is behind a backlog. {load} {remedies.BACKLOG} If few jobs are due, {other}."
     return Cause(f"No instance started this run. {cause}", waits_for_worker=busy > 0)
 
 

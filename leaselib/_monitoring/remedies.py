@@ -18,6 +18,7 @@ NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempt
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
+RESTART = "Fix the cause, then restart"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
 AFTER_RESTART = (
     "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
@@ -29,15 +30,17 @@ WHEN_TO_CANCEL = (
 )
 
 
-def advise_repair(*jobs: str, handler: str | None = None) -> str:
+def advise_repair(*jobs: str, handler: str | None = None, opening: str = "Fix the cause, then") -> str:
     """Return the steps that get failed work done: that of the named jobs, of a handler, or of all jobs."""
-    return f"Fix the cause, then use {suggest_command('rerun --missing', *jobs, handler=handler)}."
+    if not commands_reach_store():
+        return f"{opening} call scheduler.rerun() in this process. No command can reach a store in its memory."
+    return f"{opening} use {suggest_command('rerun --missing', *jobs, handler=handler)}."
 
 
 def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
     """Return the steps that get the work of hung calls done."""
     names = ", ".join(sorted(set(instances)))
-    return f"Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
+    return f"{RESTART} {names}. {advise_after_restart(names_command=names_command)}"
 
 
 def advise_after_restart(*, names_command: bool = True) -> str:

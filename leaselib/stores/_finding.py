@@ -12,7 +12,6 @@ ERROR: Final = "trouble"
 WARNING: Final = "note"
 OK: Final = "fine"
 WORST_FIRST: tuple[Level, ...] = (ERROR, WARNING, OK)
-MOVING_ADVICE = 'To take the stored jobs along, follow "Switching stores" in the manual.'
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,18 +25,23 @@ class StoreBudget:
 
     def __init__(self, boot_ms: Callable[[], int]) -> None:
         self._boot_ms = boot_ms
-        self.stop_began_ms: int | None = None
+        self._stop_began_ms: int | None = None
         self._sharing_end_ms = math.inf
         self._saving_end_ms = math.inf
         self._patience = Patience()
         self._is_saving = False
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether a stop has begun."""
+        return self._stop_began_ms is not None
+
     def hurry(self, half_ms: int) -> None:
         """Note that a stop ends after twice this time. Any thread may call."""
         now_ms = self._boot_ms()
-        if self.stop_began_ms is None:
-            self.stop_began_ms = now_ms
-        sharing_end_ms = max(now_ms + half_ms, self.stop_began_ms + MIN_STORE_MS)
+        if self._stop_began_ms is None:
+            self._stop_began_ms = now_ms
+        sharing_end_ms = max(now_ms + half_ms, self._stop_began_ms + MIN_STORE_MS)
         saving_end_ms = max(now_ms + 2 * half_ms - LAST_CALLS_MS, sharing_end_ms)
         self._sharing_end_ms = min(self._sharing_end_ms, sharing_end_ms)
         self._saving_end_ms = min(self._saving_end_ms, saving_end_ms)
@@ -55,9 +60,9 @@ class StoreBudget:
 
     def overtime_ms(self) -> int:
         """Return what is left of `MIN_STOP_MS`, or 0 if no stop has begun. Any thread may call."""
-        if self.stop_began_ms is None:
+        if self._stop_began_ms is None:
             return 0
-        return max(0, self.stop_began_ms + MIN_STOP_MS - self._boot_ms())
+        return max(0, self._stop_began_ms + MIN_STOP_MS - self._boot_ms())
 
     def _limit_patience(self) -> None:
         end_ms = self._saving_end_ms if self._is_saving else self._sharing_end_ms

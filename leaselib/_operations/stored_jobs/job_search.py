@@ -9,6 +9,7 @@ from typing import Any, Literal, NamedTuple, get_args
 
 from leaselib._config.stored_job import StoredJob
 from leaselib._model import registry
+from leaselib._model.advice import MALFORMED_DEFINITION_ADVICE
 from leaselib._model.decoding import DECODE_ERRORS
 from leaselib._model.entries import EntryKind, handler_pauses
 from leaselib._model.metadata import Pause
@@ -182,8 +183,7 @@ def _to_stored_job(state: JobState, moment: _Moment) -> StoredJob:
         schedule = parse_schedule(definition.schedule)
     except DECODE_ERRORS as error:
         raise StoreError(
-            f"The definition of job {state.job!r} cannot be read. Replace it with put_job. If it is a one-off that has "
-            f"already run, use delete_job instead, because a new time would run it again. Cause: {error}",
+            f"The definition of job {state.job!r} cannot be read. {MALFORMED_DEFINITION_ADVICE} Cause: {error}",
             job=state.job,
         ) from None
     pauses = []

@@ -68,7 +68,8 @@ def _report_conflicts(conflicts: list[str]) -> ExitCode:
         print_error(f"{conflict} has other state in this store than in the file.")
     print_error(
         "An import never changes what the store already has, so these keep their state. The store has the file's other "
-        "jobs now. Do not import the file elsewhere too, or they run twice."
+        "jobs now. Do not import the file elsewhere too while this store is in use, or they run twice. To start again "
+        'from a newer export, follow "Switching stores" in the manual.'
     )
     return ExitCode.FAILURE
 

@@ -10,8 +10,9 @@ from dataclasses import dataclass, replace
 
 import redis
 
+from leaselib._model.advice import MOVING_ADVICE
 from leaselib.stores._connection import Deadline
-from leaselib.stores._finding import MOVING_ADVICE, OK, Finding, Usage, error, evaluate_network, ok, warning
+from leaselib.stores._finding import OK, Finding, Usage, error, evaluate_network, ok, warning
 from leaselib.stores._urls import is_this_machine
 from leaselib.stores.redis._config import Mode, RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, how_to_free_memory, is_unsupported, to_store_error

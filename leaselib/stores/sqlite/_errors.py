@@ -10,8 +10,8 @@ import os
 import sqlite3
 from pathlib import Path
 
+from leaselib._model.advice import MOVING_ADVICE
 from leaselib.errors import StoreError
-from leaselib.stores._finding import MOVING_ADVICE
 
 OLDEST_LIBRARY = (3, 15, 0)
 """The first version of SQLite with row values."""

@@ -1,0 +1,12 @@
+"""Advice that the stores, the operations or the core share. That on missing work is in `_monitoring.remedies`."""
+
+MOVING_ADVICE = 'To take the stored jobs along, follow "Switching stores" in the manual.'
+NAME_CONFLICT_ADVICE = (
+    "If these are different jobs, rename one, which can repeat its latest slot, or give each application its own "
+    f"namespace. {MOVING_ADVICE}"
+)
+MALFORMED_DEFINITION_ADVICE = (
+    "Replace it with put_job. If it is a one-off that has already run, use delete_job instead, because a new time "
+    "would run it again."
+)
+DELETED_ROW_WARNING = "A deleted run can start again, and a deleted stored job is lost."
