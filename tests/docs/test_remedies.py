@@ -7,16 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from leaselib import At, Every, Scheduler, integrations
-from leaselib._monitoring import remedies, survey
+from leaselib import At, ConfigurationError, Every, Scheduler, StoredJob, integrations
+from leaselib._model.requests import DeleteExpiredJob
+from leaselib._monitoring import listing, remedies, survey
 from leaselib._notifications.alerts.texts import Incident, build_alert
 from leaselib.cli import run_command
 from leaselib.dashboard import dashboard
 from leaselib.events import Event
+from leaselib.stores.redis._errors import how_to_free_memory
 from leaselib.testing import Simulation
 from tests.docs import pages
 from tests.support.dashboard import allow_all, fetch, hidden_fields
 from tests.support.job_records import START
+from tests.support.waiting import until
 
 HOUR = timedelta(hours=1)
 
@@ -178,7 +181,8 @@ def test_overdue_jobs_are_blamed_on_their_backlog_although_threads_are_free(site
         assert re.search(f"behind a backlog.* of their 6 threads. {remedies.BACKLOG} .*the store", text)
 
     before = len(site.done)
-    site.scheduler.handler("report", max_workers=6, replace=True)(site.report)
+    option = re.search(r"raise the scheduler's or handler's (\w+)", site.command("status"))[1]
+    site.scheduler.handler("report", replace=True, **{option: 6})(site.report)
     simulation.advance(seconds=95)
     assert len(site.done) - before > 2 * before > 0
 
@@ -212,6 +216,31 @@ def test_note_on_unread_jobs_leads_to_the_failure_of_a_recurring_one(site, simul
     assert "rerun --missing --dry-run" in site.page()
     site.command(dry_run.replace("--dry-run", ""))
     assert site.done == [START + 2 * HOUR, START + HOUR]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", ["behind waiting jobs", "behind finished jobs", "ended", "uncounted"])
+def test_note_leads_to_the_failure_of_a_recurring_job_among_enqueued_ones(site, simulation, monkeypatch, state):
+    monkeypatch.setattr(survey, "SAMPLE_LIMIT", 55)
+    if state == "uncounted":
+        monkeypatch.setattr(listing, "COUNT_LIMIT", 58)
+    site.scheduler.handler("report")(site.report)
+    end = START + 2.1 * HOUR if state == "ended" else None
+    site.scheduler.put_job("weekly:1", "report", Every(HOUR, start=START + HOUR, end=end))
+    site.fault = lambda ctx: 1 / 0
+    simulation.advance(minutes=61)
+    site.fault = None
+    simulation.advance(hours=1)
+    finished = {"behind waiting jobs": 0, "behind finished jobs": 45}.get(state, 20)
+    for delay in [0] * finished + [HOUR / 2] * (60 - finished):
+        site.scheduler.enqueue("report", delay=delay)
+    simulation.advance(minutes=10)
+
+    (command,) = set(re.findall("`leaselib (rerun [^`]+)`", site.command("status")))
+    assert "rerun --missing" in site.page()
+    site.command(command.replace("--dry-run", ""))
+    assert site.done.count(START + HOUR) == 1
+    assert len(site.done) == finished + 2
 
 
 @pytest.mark.parametrize("route", ["/?", "/upcoming?handler=report&", "/finished?handler=report&"])
@@ -260,8 +289,8 @@ def test_advice_after_a_loss_of_data_repeats_no_mail(site, simulation):
 
     emptied = Scheduler("memory://")
     emptied.handler("report")(site.report)
-    if re.search("Put again only .* still to be done", alert.advice):
-        times = [time for time in times if time not in site.done]
+    assert re.search("Put again only .* still to be done", alert.advice)  # It has no command to run.
+    times = [time for time in times if time not in site.done]
     with Simulation(emptied, at=simulation.now) as afterwards:
         emptied.put_jobs((f"report:{time:%H}", "report", At(time)) for time in times)
         afterwards.advance(hours=1)
@@ -346,9 +375,12 @@ def test_slot_whose_work_a_debugging_run_has_done_is_not_repeated(site, simulati
     simulation.advance(minutes=61)
     site.fault = None
     site.command("run report")
-    if "#dismiss-slots" in section("troubleshooting.md", "A run failed"):
-        site.command("dismiss report 2026-03-02T01:00Z")
-    site.command("rerun --missing")
+    advice = section("troubleshooting.md", "A run failed")
+    page, anchor = re.search(r"first \[dismiss it\]\((.+?)#(.+?)\)", advice).groups()
+    steps = section(page, anchor.replace("-", " ").capitalize())
+    dismissal = re.search("leaselib (.+?) +# one lost or failed slot", steps)[1]
+    site.command(dismissal.replace("sync", "report").replace("03:00:00Z", "2026-03-02T01:00Z"))
+    site.command(re.search(r"use \[`(.+?)`\]", advice)[1])
     assert len(site.done) == 1
 
 
@@ -365,3 +397,60 @@ def test_only_a_lease_well_below_the_interval_lets_every_slot_run_after_a_crash(
     simulation.start()
     simulation.advance(minutes=13)
     assert len(site.done) == slots_done
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kept_for", "mails"), [("3h", 3), ("10min", 5)], ids=["as advised", "too short"])
+def test_retention_that_outlasts_a_rerun_of_the_newsletter_repeats_no_mail(site, simulation, kept_for, mails):
+    option = re.search(r"pass a shorter (\w+) .* longer than .* rerun", how_to_free_memory())[1]
+    users = [1, 2]
+
+    def newsletter(ctx):
+        site.scheduler.put_jobs(StoredJob(f"mail:{user}", "mail", At(ctx.slot), **{option: kept_for}) for user in users)
+        assert len(users) == 3, "The query for the last user has failed."
+
+    site.scheduler.handler("mail")(site.report)
+    site.scheduler.add(newsletter, Every(days=7, start=START + HOUR), name="newsletter")
+    simulation.advance(hours=3)
+    for user in users:  # A simulation does not delete expired jobs by itself.
+        site.scheduler.store.send_request(DeleteExpiredJob(f"mail:{user}"))
+    users.append(3)
+    site.run_commands(site.command("status"))
+    simulation.advance(minutes=1)
+    assert len(site.done) == mails
+
+
+@pytest.mark.slow
+def test_stored_job_whose_name_is_taken_in_code_runs_after_the_command_of_the_error(site, simulation):
+    site.add_report("code")
+    simulation.advance(minutes=1)
+    site.scheduler.stop()
+    deployed = Scheduler(site.scheduler.store)
+    deployed.handler("mail")(site.report)
+    with pytest.raises(ConfigurationError, match="defined in code") as raised:
+        deployed.put_job("report", "mail", At(START + HOUR))
+    site.run_commands(str(raised.value))
+    with Simulation(deployed, at=simulation.now) as afterwards:
+        deployed.put_job("report", "mail", At(START + HOUR))
+        afterwards.advance(hours=3)
+    assert site.done == [START + HOUR]
+
+
+@pytest.mark.slow
+def test_two_applications_with_one_job_name_each_run_their_job_in_the_advised_namespaces(site, caplog):
+    def application(url, name, hours, start):
+        scheduler = Scheduler(url)
+        scheduler.add(lambda: site.done.append(name), Every(hours=hours, start=start), name="report")
+        return scheduler
+
+    tomorrow = site.scheduler.store.now() + 24 * HOUR
+    with application(site.url, "shop", 6, tomorrow):
+        until(site.scheduler.store.jobs, "the shop has registered its job")
+        with application(site.url, "blog", 12, tomorrow):
+            option = until(lambda: re.search(r"give each application its own (\w+)", caplog.text))[1]
+    for name, hours in (("shop", 6), ("blog", 12)):
+        with Simulation(
+            application(f"{site.url}?{option}={name}", name, hours, tomorrow), at=tomorrow - HOUR
+        ) as simulation:
+            simulation.advance(hours=2)
+    assert site.done == ["shop", "blog"]
