@@ -9,7 +9,7 @@ from typing import NamedTuple
 from leaselib._model import generated_names
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
-from leaselib._monitoring.listing import Counts, JobCount, JobFilter, JobListing
+from leaselib._monitoring.listing import COUNT_LIMIT, Counts, JobCount, JobFilter, JobListing
 from leaselib._monitoring.summary import MAX_ROWS_PER_HANDLER, Survey, summarize
 from leaselib._monitoring.views import JobView
 
@@ -74,7 +74,7 @@ def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[st
 
     Only a name from `enqueue` rules that out. If there were too many jobs to count, their names are not listed either.
     """
-    names = listing.candidates([FindJobs("all")], total.value)  # Lazy, so listing ends at the first such name.
+    names = listing.candidates([FindJobs("all")], COUNT_LIMIT)  # Lazy, so listing ends at the first such name.
     return total.capped or any(name not in roster and not generated_names.split(name) for name in names)
 
 
