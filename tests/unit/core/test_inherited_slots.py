@@ -174,6 +174,18 @@ def test_inherited_slot_waits_for_a_thread_beyond_its_jitter():
     assert site.outcome() == (1, False)
 
 
+def test_inherited_slot_replaces_a_dead_run_at_once():
+    site = Site()
+    old = site.start()
+    site.advance_to(MINUTE_MS)
+    site.shut_down(old)
+    site.store.claim("job-0", from_ms(SLOT_MS - 1_000), "token", "dead", lease=1, max_late=600)
+    site.advance(5_000)
+    site.start()
+    site.advance(1_000)
+    assert site.run(SLOT_MS, "job-0").status == "success"
+
+
 def test_instance_that_started_on_a_slow_store_passes_the_slot_on():
     site = Site(poll_ms=30 * MINUTE_MS)
     old = site.start()
