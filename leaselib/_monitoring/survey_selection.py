@@ -9,12 +9,14 @@ from typing import NamedTuple
 from leaselib._model import generated_names
 from leaselib._model.records import JobState
 from leaselib._model.requests import FindJobs
-from leaselib._monitoring.listing import COUNT_LIMIT, Counts, JobCount, JobFilter, JobListing
+from leaselib._monitoring.listing import Counts, JobCount, JobFilter, JobListing
 from leaselib._monitoring.summary import MAX_ROWS_PER_HANDLER, Survey, summarize
 from leaselib._monitoring.views import JobView
 
 MAX_WATCHED_JOBS = 25
 """How many jobs are read on every refresh. It is below `READS_PER_REFRESH`, so that all others get their turn."""
+MAX_CHECKED_NAMES = 3_000
+"""Each thousand costs a round trip in every refresh of the dashboard."""
 WAITING_COUNT_LIMIT = 1_000
 DISCOVERY_SAMPLE = 10
 
@@ -72,10 +74,11 @@ def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[st
 def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[str]) -> bool:
     """Return whether a job outside the roster may be recurring, and so have a failure that no index shows.
 
-    Only a name from `enqueue` rules that out. If there were too many jobs to count, their names are not listed either.
+    Only a name from `enqueue` rules that out. A larger store than `MAX_CHECKED_NAMES` is not searched.
     """
-    names = listing.candidates([FindJobs("all")], COUNT_LIMIT)  # Lazy, so listing ends at the first such name.
-    return total.capped or any(name not in roster and not generated_names.split(name) for name in names)
+    names = listing.candidates([FindJobs("all")], MAX_CHECKED_NAMES)  # Lazy, so listing ends at the first such name.
+    unread_names = (name for name in names if name not in roster)
+    return total.value > MAX_CHECKED_NAMES or not all(map(generated_names.split, unread_names))
 
 
 def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:

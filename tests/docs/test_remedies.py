@@ -9,7 +9,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoredJob, integrations
 from leaselib._model.requests import DeleteExpiredJob
-from leaselib._monitoring import listing, remedies, survey
+from leaselib._monitoring import remedies, survey, survey_selection
 from leaselib._notifications.alerts.texts import Incident, build_alert
 from leaselib.cli import run_command
 from leaselib.dashboard import dashboard
@@ -219,11 +219,11 @@ def test_note_on_unread_jobs_leads_to_the_failure_of_a_recurring_one(site, simul
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("state", ["behind waiting jobs", "behind finished jobs", "ended", "uncounted"])
+@pytest.mark.parametrize("state", ["behind waiting jobs", "behind finished jobs", "ended", "too many names"])
 def test_note_leads_to_the_failure_of_a_recurring_job_among_enqueued_ones(site, simulation, monkeypatch, state):
     monkeypatch.setattr(survey, "SAMPLE_LIMIT", 55)
-    if state == "uncounted":
-        monkeypatch.setattr(listing, "COUNT_LIMIT", 58)
+    if state == "too many names":
+        monkeypatch.setattr(survey_selection, "MAX_CHECKED_NAMES", 58)
     site.scheduler.handler("report")(site.report)
     end = START + 2.1 * HOUR if state == "ended" else None
     site.scheduler.put_job("weekly:1", "report", Every(HOUR, start=START + HOUR, end=end))
