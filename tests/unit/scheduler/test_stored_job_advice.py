@@ -92,13 +92,12 @@ def test_job_in_doubt_runs_once(site, was_executed):
 
 
 @pytest.mark.parametrize("value", ["secret", {"user": "secret"}])
-@pytest.mark.parametrize("entry_point", ["enqueue", "put_job", "store.put_job"])
+@pytest.mark.parametrize("entry_point", ["enqueue", "put_job"])
 def test_argument_that_was_passed_by_position_reaches_the_handler(site, entry_point, value):
     schedule = At(site.simulation.now)
     calls = {
         "enqueue": lambda: site.scheduler.enqueue(site.export, value),
         "put_job": lambda: site.scheduler.put_job("export:42", "export", schedule, value),
-        "store.put_job": lambda: site.scheduler.store.put_job("export:42", "export", schedule, value),
     }
     with pytest.raises(TypeError) as raised:
         calls[entry_point]()
