@@ -18,7 +18,7 @@ NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempt
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
-RESTART = "Fix the cause, then restart"
+WHY_AND_WHEN_TO_RESTART = " to end the hung calls, once you have fixed their cause."
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
 AFTER_RESTART = (
     "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
@@ -40,7 +40,7 @@ def advise_repair(*jobs: str, handler: str | None = None, opening: str = "Fix th
 def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
     """Return the steps that get the work of hung calls done."""
     names = ", ".join(sorted(set(instances)))
-    return f"{RESTART} {names}. {advise_after_restart(names_command=names_command)}"
+    return f"Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
 
 
 def advise_after_restart(*, names_command: bool = True) -> str:
