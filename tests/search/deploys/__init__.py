@@ -1,7 +1,7 @@
 """Deploys at the worst moments, for jobs with any valid options, with real jitter, polls and round trips.
 
 What must hold: while some instance is up and has a free thread, each slot runs once. Any other slot runs at most once,
-and is listed if it does not.
+and is listed if it does not. A run is repeated only if its instance ends during an outage, without recording it.
 
 - `plan` derives the jobs, the instances and the interruptions from a seed.
 - `trial` runs a plan on the core, and decides which slots were promised.

@@ -12,7 +12,7 @@ COMPLICATIONS = ("none", "restarts", "busy threads", "store faults", "changed op
 FIRST_SLOT_MS = START_MS + 40_000
 DEPLOYS = 5
 OPTIONS = {
-    "jitter": (None, None, 0, 3, 20, 120, 600),
+    "jitter": (None, None, 0, 3, 20, 120, 1_200),
     "catch_up": (None, 0, 0, 0, 10, 3_600),
     "max_late": (None, None, 5, 30, 300, 1_200),
     "overlap": (None, "allow"),
@@ -87,7 +87,9 @@ def make_plan(seed):
     plan.jobs = [_draw_job(rng, plan, f"job-{number}", gap_ms) for number in range(6)]
     plan.instances = [Lifetime(START_MS) for _ in range(rng.choice((1, 1, 2)))]
 
-    moments = sorted(_draw_moment(rng, plan) for _ in range(DEPLOYS))
+    # Half of the plans aim every deploy at the longest jitter, so that a slot must be passed on several times.
+    targets = plan.jobs if rng.random() < 0.5 else [max(plan.jobs, key=lambda job: job.jitter_ms(0))]
+    moments = sorted(_draw_moment(rng, rng.choice(targets)) for _ in range(DEPLOYS))
     first_new = rng.randrange(DEPLOYS) if plan.complication == "changed options" else DEPLOYS
     ended_ms = START_MS
     for number, moment_ms in enumerate(moments):
@@ -123,9 +125,8 @@ def _draw_options(rng, plan):
     return options
 
 
-def _draw_moment(rng, plan):
-    """Return a time near the beginning, the middle or the end of some slot's jitter."""
-    job = rng.choice(plan.jobs)
+def _draw_moment(rng, job):
+    """Return a time near the beginning, the middle or the end of the jitter of one of a job's slots."""
     share = rng.choice((0, rng.random(), rng.random(), 1))
     return rng.choice(job.slots) + round(share * job.jitter_ms(0)) + rng.randint(-500, 500)
 

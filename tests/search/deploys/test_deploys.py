@@ -7,9 +7,10 @@ import sys
 
 import pytest
 
+from leaselib import overview
 from leaselib._core.attendance import Attendance
 from tests.search.deploys.plan import COMPLICATIONS, make_plan
-from tests.search.deploys.trial import is_promised, run_seed
+from tests.search.deploys.trial import find_problem, is_promised, run_seed
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import RELEASE_1_2, extract_release
 
@@ -36,6 +37,16 @@ def test_rolling_deploys_alone_leave_every_slot_promised():
     for seed in range(0, 500, len(COMPLICATIONS)):
         plan = make_plan(seed)
         assert all(is_promised(plan, job, slot_ms) for job in plan.jobs for slot_ms in job.slots), seed
+
+
+@pytest.mark.slow
+def test_second_call_is_accepted_only_if_an_outage_kept_the_first_outcome_from_the_store():
+    trial, outcome = run_seed(258)
+    ((job, slot_ms),) = (slot for slot, calls in trial.calls.items() if calls > 1)
+    assert outcome.violations == []
+    trial.unrecorded.clear()
+    (view,) = (view for view in overview(trial.store) if view.name == job)
+    assert find_problem(trial, view, slot_ms, promised=True) == "ran 2 times"
 
 
 @pytest.mark.release

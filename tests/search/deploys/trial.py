@@ -36,6 +36,7 @@ class Trial(World):
         super().__init__(seed)
         self.plan = make_plan(seed)
         self.calls = Counter()
+        self.unrecorded = Counter()  # The attempts whose instance ended before the store had their outcome.
         self.delivery = self._deliver
         self.work = self._work
         self._rng = Random(seed)
@@ -84,7 +85,12 @@ class Trial(World):
             instance.kill()
         else:
             instance.stop()
-            self.at(self.now_ms + STOP_TIMEOUT_MS, None, instance.kill)
+            self.at(self.now_ms + STOP_TIMEOUT_MS, None, partial(self._end_process, instance))
+
+    def _end_process(self, instance):
+        for attempt in instance.coordinator.attempts.values():
+            self.unrecorded[attempt.record.job, attempt.record.slot_ms] += 1
+        instance.kill()
 
     def _deliver(self, batch):
         trip_ms = self.plan.trip_ms
@@ -129,15 +135,15 @@ def run_seed(seed):
     for job, slot_ms in slots:
         promised = is_promised(trial.plan, job, slot_ms)
         promised_count += promised
-        if problem := _find_problem(trial, views[job.name], slot_ms, promised):
+        if problem := find_problem(trial, views[job.name], slot_ms, promised):
             violations.append(f"seed {seed} ({trial.plan.complication}): {from_ms(slot_ms):%T} of {job.name} {problem}")
     return trial, Outcome(len(slots), promised_count, violations)
 
 
-def _find_problem(trial, view, slot_ms, promised):
+def find_problem(trial, view, slot_ms, promised):
     calls = trial.calls[view.name, slot_ms]
     if calls:
-        return None if calls == 1 else f"ran {calls} times"
+        return None if calls <= 1 + trial.unrecorded[view.name, slot_ms] else f"ran {calls} times"
     run = trial.run(slot_ms, view.name)
     if run is not None and run.status == "interrupted":
         return None  # An instance won it as it stopped, and the lease rules did not let a backup take it over.
