@@ -88,8 +88,11 @@ class Trial(World):
             self.at(self.now_ms + STOP_TIMEOUT_MS, None, partial(self._end_process, instance))
 
     def _end_process(self, instance):
-        for attempt in instance.coordinator.attempts.values():
-            self.unrecorded[attempt.record.job, attempt.record.slot_ms] += 1
+        stopped_ms = self.now_ms - STOP_TIMEOUT_MS
+        outages = [period for period, _ in self.plan.outages]
+        if any(period.start < self.now_ms and stopped_ms < period.stop + RECOVERY_MS for period in outages):
+            for attempt in instance.coordinator.attempts.values():
+                self.unrecorded[attempt.record.job, attempt.record.slot_ms] += 1
         instance.kill()
 
     def _deliver(self, batch):
