@@ -37,7 +37,7 @@ def split(name: str) -> tuple[str, str] | None:
     prefix, _, token = name.rpartition(":")
     if not prefix or not _TOKEN.fullmatch(token):
         return None
-    is_users_uuid = _UUID.fullmatch(token) and not _has_checksum(name)
+    is_users_uuid = _UUID.fullmatch(token) and not has_checksum(name)
     return None if is_users_uuid else (prefix, token)
 
 
@@ -56,10 +56,11 @@ def was_enqueued(state: JobState) -> bool:
         return False
     prefix, _ = parts
     predates_checksums = len(facts.version) > VERSION_LENGTH
-    return prefix == facts.handler[:_MAX_PREFIX_LENGTH] and (predates_checksums or _has_checksum(state.job))
+    return prefix == facts.handler[:_MAX_PREFIX_LENGTH] and (predates_checksums or has_checksum(state.job))
 
 
-def _has_checksum(name: str) -> bool:
+def has_checksum(name: str) -> bool:
+    """Return whether a name is certainly from `enqueue`, and not a user's own name with a hash or a UUID."""
     return name == _with_checksum(name[:-_CHECKSUM_DIGITS])
 
 

@@ -74,11 +74,11 @@ def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[st
 def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[str]) -> bool:
     """Return whether a job outside the roster may be recurring, and so have a failure that no index shows.
 
-    Only a name from `enqueue` rules that out. A larger store than `MAX_CHECKED_NAMES` is not searched.
+    Only a name from `enqueue` rules that out. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.
     """
     names = listing.candidates([FindJobs("all")], MAX_CHECKED_NAMES)  # Lazy, so listing ends at the first such name.
     unread_names = (name for name in names if name not in roster)
-    return total.value > MAX_CHECKED_NAMES or not all(map(generated_names.split, unread_names))
+    return total.value > MAX_CHECKED_NAMES or not all(map(generated_names.has_checksum, unread_names))
 
 
 def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:

@@ -220,13 +220,14 @@ def test_note_on_unread_jobs_leads_to_the_failure_of_a_recurring_one(site, simul
 
 @pytest.mark.slow
 @pytest.mark.parametrize("state", ["behind waiting jobs", "behind finished jobs", "ended", "too many names"])
-def test_note_leads_to_the_failure_of_a_recurring_job_among_enqueued_ones(site, simulation, monkeypatch, state):
+@pytest.mark.parametrize("name", ["weekly:1", f"report:{'f' * 32}", f"weekly:{'f' * 32}"])  # A hash looks generated.
+def test_note_leads_to_the_failure_of_a_recurring_job_among_enqueued_ones(site, simulation, monkeypatch, state, name):
     monkeypatch.setattr(survey, "SAMPLE_LIMIT", 55)
     if state == "too many names":
         monkeypatch.setattr(survey_selection, "MAX_CHECKED_NAMES", 58)
     site.scheduler.handler("report")(site.report)
     end = START + 2.1 * HOUR if state == "ended" else None
-    site.scheduler.put_job("weekly:1", "report", Every(HOUR, start=START + HOUR, end=end))
+    site.scheduler.put_job(name, "report", Every(HOUR, start=START + HOUR, end=end))
     site.fault = lambda ctx: 1 / 0
     simulation.advance(minutes=61)
     site.fault = None
