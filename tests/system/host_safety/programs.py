@@ -118,8 +118,9 @@ Server().run()
     "own_granian.py": """
 import multiprocessing, os, web
 from granian import Granian
-multiprocessing.set_start_method("fork", force=True)
-Granian("web:app", port=int(os.environ["PORT"]), interface="wsgi", respawn_interval=0.1).serve()
+if __name__ == "__main__":
+    multiprocessing.set_start_method("fork", force=True)  # granian 3 ignores this, and spawns its workers.
+    Granian("web:app", port=int(os.environ["PORT"]), interface="wsgi", respawn_interval=0.1).serve()
 """,
     "single.py": """
 import os, web
