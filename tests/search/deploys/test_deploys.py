@@ -10,7 +10,14 @@ import pytest
 from leaselib import overview
 from leaselib._core.attendance import Attendance
 from tests.search.deploys.plan import COMPLICATIONS, make_plan
-from tests.search.deploys.trial import find_problem, is_promised, run_seed
+from tests.search.deploys.trial import (
+    RECOVERY_MS,
+    STOP_TIMEOUT_MS,
+    find_problem,
+    is_promised,
+    is_stop_cut_off,
+    run_seed,
+)
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import RELEASE_1_2, extract_release
 
@@ -37,6 +44,14 @@ def test_rolling_deploys_alone_leave_every_slot_promised():
     for seed in range(0, 500, len(COMPLICATIONS)):
         plan = make_plan(seed)
         assert all(is_promised(plan, job, slot_ms) for job in plan.jobs for slot_ms in job.slots), seed
+
+
+def test_stop_counts_as_cut_off_only_if_it_overlaps_an_outage_or_the_recovery():
+    plan = make_plan(0)
+    plan.outages = [(range(100_000, 130_000), False)]
+    first_ms, last_ms = 100_001 - STOP_TIMEOUT_MS, 129_999 + RECOVERY_MS
+    stops_ms = (first_ms - 1, first_ms, last_ms, last_ms + 1)
+    assert [is_stop_cut_off(plan, stop_ms) for stop_ms in stops_ms] == [False, True, True, False]
 
 
 @pytest.mark.slow

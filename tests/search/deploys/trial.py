@@ -88,9 +88,7 @@ class Trial(World):
             self.at(self.now_ms + STOP_TIMEOUT_MS, None, partial(self._end_process, instance))
 
     def _end_process(self, instance):
-        stopped_ms = self.now_ms - STOP_TIMEOUT_MS
-        outages = [period for period, _ in self.plan.outages]
-        if any(period.start < self.now_ms and stopped_ms < period.stop + RECOVERY_MS for period in outages):
+        if is_stop_cut_off(self.plan, self.now_ms - STOP_TIMEOUT_MS):
             for attempt in instance.coordinator.attempts.values():
                 self.unrecorded[attempt.record.job, attempt.record.slot_ms] += 1
         instance.kill()
@@ -108,9 +106,20 @@ class Trial(World):
         return Work(self._rng.choice((5, 50, 400)))
 
 
+def periods_without_store(plan):
+    """Return each outage together with the recovery after it."""
+    return [range(period.start, period.stop + RECOVERY_MS) for period, _ in plan.outages]
+
+
+def is_stop_cut_off(plan, stop_ms):
+    """Return whether an outage can keep an instance that stops at this time from recording its outcomes."""
+    end_ms = stop_ms + STOP_TIMEOUT_MS
+    return any(period.start < end_ms and stop_ms < period.stop for period in periods_without_store(plan))
+
+
 def is_promised(plan, job, slot_ms):
     """Return whether an instance had the job before the slot's jitter ended, and could then start it in time."""
-    outages = [range(period.start - plan.trip_ms, period.stop + RECOVERY_MS) for period, _ in plan.outages]
+    outages = [range(period.start - plan.trip_ms, period.stop) for period in periods_without_store(plan)]
 
     def end_of_first_chance_ms(from_ms, interruptions):
         for period in sorted(interruptions, key=lambda period: period.start):
