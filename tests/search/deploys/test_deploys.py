@@ -7,17 +7,9 @@ import sys
 
 import pytest
 
-from leaselib import overview
 from leaselib._core.attendance import Attendance
 from tests.search.deploys.plan import COMPLICATIONS, make_plan
-from tests.search.deploys.trial import (
-    RECOVERY_MS,
-    STOP_TIMEOUT_MS,
-    find_problem,
-    is_promised,
-    is_stop_cut_off,
-    run_seed,
-)
+from tests.search.deploys.trial import RECOVERY_MS, STOP_TIMEOUT_MS, is_promised, is_stop_cut_off, run_seed
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import RELEASE_1_2, extract_release
 
@@ -55,13 +47,11 @@ def test_stop_counts_as_cut_off_only_if_it_overlaps_an_outage_or_the_recovery():
 
 
 @pytest.mark.slow
-def test_second_call_is_accepted_only_if_an_outage_kept_the_first_outcome_from_the_store():
-    trial, outcome = run_seed(258)
-    ((job, slot_ms),) = (slot for slot, calls in trial.calls.items() if calls > 1)
-    assert outcome.violations == []
-    trial.unrecorded.clear()
-    (view,) = (view for view in overview(trial.store) if view.name == job)
-    assert find_problem(trial, view, slot_ms, promised=True) == "ran 2 times"
+def test_second_call_is_accepted_only_if_an_outage_kept_the_first_outcome_from_the_store(monkeypatch):
+    assert violations_of([258]) == []
+    monkeypatch.setattr("tests.search.deploys.trial.is_stop_cut_off", lambda *_: False)
+    (violation,) = violations_of([258])
+    assert violation.endswith("ran 2 times")
 
 
 @pytest.mark.release

@@ -36,7 +36,7 @@ class Trial(World):
         super().__init__(seed)
         self.plan = make_plan(seed)
         self.calls = Counter()
-        self.unrecorded = Counter()  # The attempts whose instance ended before the store had their outcome.
+        self.unrecorded = Counter()  # The attempts whose outcome an outage kept from the store during a stop.
         self.delivery = self._deliver
         self.work = self._work
         self._rng = Random(seed)
