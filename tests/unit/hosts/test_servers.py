@@ -13,6 +13,7 @@ from tests.support.fake_hosts import call_through, in_thread
     [
         ("uvicorn.server:serve shop:create_subprocess_exec", "command"),
         ("gunicorn.arbiter:spawn_worker gevent.os:fork", "server"),
+        ("granian.server.common:start multiprocessing.popen_fork:_launch", "server"),
         ("tornado.process:fork_processes", "server"),
         ("celery.concurrency.prefork:on_start billiard.pool:start", "celery"),
         ("gunicorn.arbiter:run shop:view", "unknown"),
