@@ -25,7 +25,14 @@ if TYPE_CHECKING:
 
 BENCHMARKS = Path(__file__).resolve().parents[1]
 PROJECT = BENCHMARKS.parent
-RELEASES = {"0.8.0": "62eb3865", "0.9.0": "5e1f780a", "1.0.0": "4620bcec", "1.1.0": "4f20e768", "1.2.0": "eb4a55f4"}
+RELEASES = {
+    "0.8.0": "62eb3865",
+    "0.9.0": "5e1f780a",
+    "1.0.0": "4620bcec",
+    "1.1.0": "4f20e768",
+    "1.2.0": "eb4a55f4",
+    "1.2.1": "0490ab44",
+}
 """The commits of the releases to compare with, oldest first."""
 PREVIOUS_VERSION = list(RELEASES)[-1]
 STORES = {"memory": "Memory", "sqlite": "SQLite", "redis": "Redis", "postgres": "PostgreSQL"}

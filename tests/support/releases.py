@@ -21,7 +21,8 @@ RELEASE_0_9 = "5e1f780a"
 RELEASE_1_0 = "4620bcec"
 RELEASE_1_1 = "4f20e768"
 RELEASE_1_2 = "eb4a55f4"
-PREVIOUS_RELEASE = RELEASE_1_2
+RELEASE_1_2_1 = "0490ab44"
+PREVIOUS_RELEASE = RELEASE_1_2_1
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -37,6 +38,7 @@ RELEASES = (
     RELEASE_1_0,
     RELEASE_1_1,
     RELEASE_1_2,
+    RELEASE_1_2_1,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 
