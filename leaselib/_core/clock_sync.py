@@ -69,7 +69,7 @@ class ClockSync:
         if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:
             return
         step_ms = self._clock.add_sample(sent_ms, now_ms, store_ms)
-        shard.instance.attendance.note_contact(shard.store_ms(now_ms))
+        shard.instance.attendance.mark_attended(shard.store_ms(now_ms))
         if step_ms < 0:
             self._rewind(now_ms)
         if step_ms < -MIN_REWIND_MS:
