@@ -13,7 +13,7 @@ M = TypeVar("M", bound=Callable[..., Any])
 
 _IF_TOO_FEW = {
     "add": "add() is not a decorator. Call add(function, Every(minutes=5)), or decorate with every(), cron() or at().",
-    "at": "at() needs a time, as in @scheduler.at('2030-01-31 09:00').",
+    "at": "at() needs a time, as in @scheduler.at('YYYY-MM-DD 09:00Z').",
     "on": "on() needs the name of an event, as in @scheduler.on('failed').",
     "on_problem": "on_problem needs a function. As a decorator, write it without parentheses: @scheduler.on_problem",
 }

@@ -115,7 +115,7 @@ def to_datetime(what: str, value: object, now: datetime, *, upcoming: bool = Tru
     if not isinstance(value, datetime) or value.utcoffset() is None or value.year >= date.max.year:
         raise ConfigurationError(
             f"{what} must be an aware datetime before the year {date.max.year}, a timedelta, or text such as "
-            f"'2026-12-24 08:00Z', got {short_repr(value)}."
+            f"'2h' or 'YYYY-MM-DD 08:00Z', got {short_repr(value)}."
         )
     return value
 
@@ -206,7 +206,7 @@ def _parse_date(fields: dict[str, str]) -> date:
         month, day = sorted((int(fields["first"]), int(fields["second"])))
         could_be_swapped = month != day and day <= len(MONTHS)
         if could_be_swapped:
-            raise ParseError("The order of day and month is ambiguous; write the year first, as in 2026-12-24.")
+            raise ParseError("The order of day and month is ambiguous; write the year first, as in YYYY-MM-DD.")
     else:
         month, day = _parse_month(fields["month"].lower()), int(fields["day"])
     try:
