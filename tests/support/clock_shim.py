@@ -2,6 +2,9 @@
 
 The library reads an offset and an optional fixed time from a memory-mapped file, which a test can change while the
 process runs. Monotonic clocks are not affected. The library is compiled on first use.
+
+The library also adds the seconds in `LEASELIB_TEST_DATE_SHIFT` to a running clock. `on_date` sets that variable for a
+whole command, so a test and its servers start from the same date.
 """
 
 from __future__ import annotations
@@ -24,9 +27,13 @@ from leaselib._util.clock import from_ms
 from tests.support import store_registry
 from tests.support.programs import require_program
 
+DATE_SHIFT_VARIABLE = "LEASELIB_TEST_DATE_SHIFT"
+
 SOURCE = r"""
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
+#include <semaphore.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -38,6 +45,24 @@ SOURCE = r"""
 
 /* The contents of the clock's file, or NULL. A frozen_ms of 0 means that the clock runs. */
 static const volatile struct { int64_t step_ms, frozen_ms; } *settings;
+static time_t date_shift_s;
+
+static int ask_the_kernel(clockid_t id, struct timespec *out) {
+    return (int)syscall(SYS_clock_gettime, id, out);
+}
+
+/* libc reads a clock without a system call. But Redis's allocator needs the time before dlsym() is safe to call. */
+static int (*read_real_clock)(clockid_t, struct timespec *) = ask_the_kernel;
+
+__attribute__((constructor)) static void find_the_clock_of_libc(void) {
+    void *found = dlsym(RTLD_NEXT, "clock_gettime");
+    if (found != NULL) read_real_clock = found;
+}
+
+__attribute__((constructor)) static void read_the_date_shift(void) {
+    const char *seconds = getenv("LEASELIB_TEST_DATE_SHIFT");
+    if (seconds != NULL) date_shift_s = atoll(seconds);
+}
 
 __attribute__((constructor)) static void map_the_file(void) {
     const char *path = getenv("LEASELIB_TEST_CLOCK");
@@ -54,8 +79,10 @@ static int is_time_of_day(clockid_t id) {
 }
 
 int clock_gettime(clockid_t id, struct timespec *out) {
-    long failed = syscall(SYS_clock_gettime, id, out);
-    if (failed == 0 && settings != NULL && is_time_of_day(id)) {
+    int failed = read_real_clock(id, out);
+    if (failed || !is_time_of_day(id)) return failed;
+    out->tv_sec += date_shift_s;
+    if (settings != NULL) {
         int64_t frozen = settings->frozen_ms;
         if (frozen != 0) {
             out->tv_sec = frozen / 1000;
@@ -69,7 +96,7 @@ int clock_gettime(clockid_t id, struct timespec *out) {
         if (nanoseconds >= 1000000000) { nanoseconds -= 1000000000; out->tv_sec += 1; }
         out->tv_nsec = nanoseconds;
     }
-    return (int)failed;
+    return 0;
 }
 
 int gettimeofday(struct timeval *restrict out, void *restrict zone) {
@@ -85,6 +112,13 @@ time_t time(time_t *out) {
     if (clock_gettime(CLOCK_REALTIME, &now) != 0) return (time_t)-1;
     if (out != NULL) *out = now.tv_sec;
     return now.tv_sec;
+}
+
+/* Python 3.10 waits for a lock until a time of day, which the kernel compares with the real date. */
+int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline) {
+    struct timespec real_deadline = {deadline->tv_sec - date_shift_s, deadline->tv_nsec};
+    int (*real_wait)(sem_t *, const struct timespec *) = dlsym(RTLD_NEXT, "sem_timedwait");
+    return real_wait(semaphore, &real_deadline);
 }
 """
 
@@ -102,7 +136,7 @@ def library() -> Path:
     built = folder / "clock.so"
     source.write_text(SOURCE)
     done = subprocess.run(
-        [cc, "-shared", "-fPIC", "-O1", "-o", built, source], capture_output=True, text=True, check=False
+        [cc, "-shared", "-fPIC", "-O1", "-o", built, source, "-ldl"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, f"{cc} could not build the clock library: {done.stderr[-1500:]}"
     return built
@@ -116,7 +150,7 @@ class SteppedClock:
         settle: Called after each step. It must wait until a server that caches the time shows the new time.
 
     Attributes:
-        step_ms: Current offset from this machine's clock.
+        step_ms: Current offset from the test's own clock.
         furthest_ms: Largest offset so far.
     """
 

@@ -12,6 +12,7 @@ from importlib.util import find_spec
 import pytest
 
 from tests.support import conda_forge, store_registry
+from tests.support.clock_shim import DATE_SHIFT_VARIABLE
 from tests.support.programs import PROJECT_ROOT, servers_folder
 
 NO_DOWNLOADS_VARIABLE = "LEASELIB_TEST_NO_DOWNLOADS"
@@ -57,9 +58,16 @@ def _install_once(name):
         if folder.exists():
             return
         command = [*INSTALL_COMMAND, folder, conda_forge.DEFAULT_SERVERS[name]]
+        on_the_real_date = os.environ | {DATE_SHIFT_VARIABLE: "0"}  # The download checks TLS certificates.
         try:
             subprocess.run(
-                command, cwd=PROJECT_ROOT, stderr=subprocess.PIPE, text=True, check=True, timeout=INSTALL_TIMEOUT_S
+                command,
+                cwd=PROJECT_ROOT,
+                env=on_the_real_date,
+                stderr=subprocess.PIPE,
+                text=True,
+                check=True,
+                timeout=INSTALL_TIMEOUT_S,
             )
         except BaseException:
             shutil.rmtree(folder, ignore_errors=True)
