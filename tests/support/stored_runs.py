@@ -7,6 +7,7 @@ from leaselib._model.requests import Finish, Release
 from leaselib._model.run_input import RunInput
 from leaselib._model.slots import schedule_of
 from leaselib._util.clock import to_ms
+from leaselib._util.validation import MAX_DURATION_MS
 
 
 def state_of(store, job):
@@ -26,7 +27,7 @@ def claim(store, job, slot_ms=None, **fields):
         lease_ms=600_000,
         max_attempts=3,
         overlap="skip",
-        max_late_ms=10**12,
+        max_late_ms=MAX_DURATION_MS,  # A fixed slot ages on the real clock.
         keep_ms=60_000,
         history_size=100,
         reason="scheduled",

@@ -157,7 +157,7 @@ def test_purge_counts_only_live_leases_in_its_question(cli, db, monkeypatch):
 
 def test_reset_needs_no_confirmation_and_leaves_no_override(cli, db, monkeypatch):
     db.add_instance("api-1", {"sync": "every 1 h"})
-    db.store.reschedule("sync", At("2040-01-01T00:00Z"))
+    db.store.reschedule("sync", At("2090-01-01T00:00Z"))
     monkeypatch.setattr(sys, "stdin", TerminalInput("n\n"))
     change = cli("reschedule", db.url, "sync", "--reset", "--json").json()
     assert (change["schedule"], change["next"], len(change["next_runs"])) == (None, None, 3)
@@ -172,8 +172,8 @@ def test_preview_of_a_reset_to_an_unknown_or_ended_schedule(cli, db):
 
 
 def test_one_off_that_keeps_its_future_time_is_not_said_to_be_due(cli, db):
-    db.store.put_job("mail:1", "mail", At("2040-01-01T00:00Z"))
-    assert cli("reschedule", db.url, "mail:1", "--at", "2040-01-01T00:00Z").out.startswith("Rescheduled mail:1")
+    db.store.put_job("mail:1", "mail", At("2090-01-01T00:00Z"))
+    assert cli("reschedule", db.url, "mail:1", "--at", "2090-01-01T00:00Z").out.startswith("Rescheduled mail:1")
 
 
 def test_audit_log_shows_a_dismissal_without_a_slot(cli, db):

@@ -98,8 +98,8 @@ def test_only_success_exits_zero(cli, db, monkeypatch, ending, code, output_form
 @pytest.mark.parametrize(
     ("schedule", "options", "answer", "asks"),
     [
-        (At("2040-01-01T00:00Z"), [], "n\n", True),
-        (At("2040-01-01T00:00Z"), ["--yes"], "y\n", False),
+        (At("2090-01-01T00:00Z"), [], "n\n", True),
+        (At("2090-01-01T00:00Z"), ["--yes"], "y\n", False),
         (Every(days=36_500), [], "y\n", False),
     ],
 )
@@ -115,7 +115,7 @@ def test_job_is_moved_only_if_it_is_a_one_off_and_the_user_agrees(
 
 
 def test_moved_one_off_that_is_paused_is_said_to_wait(cli, db, monkeypatch):
-    db.store.put_job("mail:1", "mail", At("2040-01-01T00:00Z"), paused=True)
+    db.store.put_job("mail:1", "mail", At("2090-01-01T00:00Z"), paused=True)
     monkeypatch.setattr(sys, "stdin", TerminalInput("y\n"))
     assert cli("run", db.url, "mail:1").out == "Moved mail:1 to now. It starts as soon as it is resumed.\n"
 

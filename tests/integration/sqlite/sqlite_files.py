@@ -13,7 +13,7 @@ from tests.support.sql_stores import (
 )
 
 CHILD_TIMEOUT_S = 60
-UNLIMITED_LATENESS_S = 10**9
+UNLIMITED_LATENESS_S = 100 * 365 * 86_400  # The longest valid duration, because the fixed slots age on the real clock.
 
 
 def slot(number):

@@ -13,6 +13,7 @@ import pytest
 from leaselib import ConfigurationError, SQLiteStore, StoreError
 from leaselib.stores import NotInitializedError
 from leaselib.stores.sqlite import _file, _filesystem, _schema
+from tests.integration.sqlite.sqlite_files import UNLIMITED_LATENESS_S
 
 SLOT = datetime(2026, 1, 1, tzinfo=timezone.utc)
 
@@ -31,7 +32,7 @@ def repeatable_error(store):
     with pytest.raises(StoreError) as first:
         store.ping()
     with pytest.raises(StoreError) as second:
-        store.claim("job", SLOT, "token", "runner", max_late=10**9)
+        store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S)
     assert str(first.value) == str(second.value)
     store.close()
     return first.value
@@ -101,14 +102,16 @@ def test_write_is_flushed_before_the_response_without_holding_the_lock(store, mo
     synced: list[tuple[str, str]] = []
 
     def sync(file):
-        outcome = other.claim("other", SLOT, f"{len(synced)}", "runner", max_late=10**9, timeout=1).outcome
+        outcome = other.claim(
+            "other", SLOT, f"{len(synced)}", "runner", max_late=UNLIMITED_LATENESS_S, timeout=1
+        ).outcome
         synced.append((Path(f"/proc/self/fd/{file}").readlink().name, outcome))
 
     other = SQLiteStore(store.path, synchronous="NORMAL")
     monkeypatch.setattr(os, "fdatasync", sync)
-    assert store.claim("job", SLOT, "token", "runner", max_late=10**9).outcome == "won"
+    assert store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S).outcome == "won"
     assert synced == [("leases.db-wal", "won")]
-    assert store.claim("job", SLOT, "late", "runner", max_late=10**9).outcome == "running"
+    assert store.claim("job", SLOT, "late", "runner", max_late=UNLIMITED_LATENESS_S).outcome == "running"
     assert store.get("job", SLOT) is not None
     assert len(synced) == 1
     other.close()
@@ -120,9 +123,9 @@ def test_claim_can_be_resent_after_a_failed_flush(store, monkeypatch):
     with monkeypatch.context() as broken:
         broken.setattr(os, "fdatasync", lambda file: os.close(10**6))  # Raises EBADF.
         with pytest.raises(StoreError, match="Bad file descriptor") as caught:
-            store.claim("job", SLOT, "token", "runner", max_late=10**9)
+            store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S)
     assert caught.value.transient
-    assert store.claim("job", SLOT, "token", "runner", max_late=10**9).outcome == "won"
+    assert store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S).outcome == "won"
 
 
 def test_store_does_not_depend_on_the_default_of_autocommit(store, monkeypatch):
@@ -130,14 +133,14 @@ def test_store_does_not_depend_on_the_default_of_autocommit(store, monkeypatch):
     connect = sqlite3.Connection
     default = {"autocommit": False} if sys.version_info >= (3, 12) else {}
     monkeypatch.setattr(sqlite3, "Connection", lambda *a, **k: connect(*a, **{**default, **k}))
-    assert store.claim("job", SLOT, "token", "runner", max_late=10**9).outcome == "won"
+    assert store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S).outcome == "won"
     assert store.probe().epoch == store.ping().epoch
 
 
 def test_store_bypasses_the_function_that_tracing_libraries_wrap(store, monkeypatch):
     for module in (sqlite3, sqlite3.dbapi2):
         monkeypatch.delattr(module, "connect")
-    assert store.claim("job", SLOT, "token", "runner", max_late=10**9).outcome == "won"
+    assert store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S).outcome == "won"
 
 
 def test_constructor_creates_no_files(tmp_path):
@@ -165,7 +168,7 @@ def test_relative_path_is_unaffected_by_a_later_chdir(tmp_path, monkeypatch):
 def test_new_files_are_private_regardless_of_the_umask(path, store):
     old = os.umask(0)
     try:
-        store.claim("job", SLOT, "token", "runner", max_late=10**9)
+        store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S)
         assert {name.name: oct(name.stat().st_mode & 0o777) for name in path.parent.iterdir()} == {
             "leases.db": "0o600",
             "leases.db-wal": "0o600",
@@ -187,7 +190,7 @@ def test_existing_application_database_keeps_its_tables_and_settings(path, store
     edit(path, "PRAGMA page_size = 8192", "PRAGMA user_version = 7", "CREATE TABLE jobs (x)")
     edit(path, "INSERT INTO jobs VALUES (5)")
     path.chmod(0o640)
-    store.claim("job", SLOT, "token", "runner", max_late=10**9)
+    store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S)
     store.close()
     connection = sqlite3.connect(path)
     names = [name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
@@ -236,7 +239,7 @@ def test_file_that_is_not_a_database_is_rejected_and_unchanged(path, content):
 
 def test_corrupt_database_is_reported(path, store):
     for n in range(200):
-        store.claim(f"job-{n}", SLOT, "token", "runner", max_late=10**9)
+        store.claim(f"job-{n}", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S)
     store.close()
     content = bytearray(path.read_bytes())
     content[2048:-2048] = b"\xa5" * (len(content) - 4096)
@@ -289,7 +292,7 @@ def test_deleted_epoch_is_reported_and_then_replaced(path, store, statements):
 
 
 def test_dropped_runs_table_is_reported_and_then_recreated_with_a_new_epoch(path, store):
-    epoch = store.claim("job", SLOT, "token", "runner", max_late=10**9).epoch
+    epoch = store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S).epoch
     edit(path, "DROP TABLE leaselib_runs")
     with pytest.raises(StoreError, match="no such table: leaselib_runs") as caught:
         store.get("job", SLOT)

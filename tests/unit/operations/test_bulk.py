@@ -22,7 +22,7 @@ pytestmark = each_store("memory", "sqlite", others=pytest.mark.slow, variants=Fa
 
 FAILED = Selection(state="failed")
 LOST = Selection(state="lost")
-FUTURE = At("2040-01-01T00:00:00Z")
+FUTURE = At("2090-01-01T00:00:00Z")
 MINUTE_MS = 60_000
 
 

@@ -14,7 +14,7 @@ from leaselib.testing import Simulation
 from tests.support import stored_runs
 from tests.support.job_records import Records
 
-FUTURE = At("2040-01-01T00:00:00Z")
+FUTURE = At("2090-01-01T00:00:00Z")
 NEW_WORK = {
     "put again": lambda store, job, _: store.put_job(job, "mail", FUTURE),
     "rescheduled": lambda store, job, _: store.reschedule(job, FUTURE),

@@ -19,7 +19,7 @@ NOW = from_ms(0)
 @pytest.fixture
 def memory():
     store = MemoryStore()
-    store.put_job("mail:1", "mail", At("2040-01-01T00:00Z"), kwargs={"text": "x" * 300})
+    store.put_job("mail:1", "mail", At("2090-01-01T00:00Z"), kwargs={"text": "x" * 300})
     return store
 
 
