@@ -8,13 +8,13 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import griffe
 import pytest
 
 from tests.docs.api.outline import PAGES
+from tests.support.deprecations import STRICT_PYTHON
 from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import PREVIOUS_RELEASE, extract_release
 
@@ -55,7 +55,7 @@ def load_source(folder):
 
 def load_runtime_api(folder):
     """Run runtime_api.py, which fails if using a name causes a warning."""
-    command = [sys.executable, "-W", "error", Path(__file__).with_name("runtime_api.py")]
+    command = [*STRICT_PYTHON, Path(__file__).with_name("runtime_api.py")]
     return set(subprocess.check_output(command, env={**os.environ, "PYTHONPATH": str(folder)}, text=True).splitlines())
 
 

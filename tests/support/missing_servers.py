@@ -11,7 +11,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from tests.support import conda_forge, store_registry
+from tests.support import conda_forge, shell_variables, store_registry
 from tests.support.clock_shim import DATE_SHIFT_VARIABLE
 from tests.support.programs import PROJECT_ROOT, servers_folder
 
@@ -58,7 +58,8 @@ def _install_once(name):
         if folder.exists():
             return
         command = [*INSTALL_COMMAND, folder, conda_forge.DEFAULT_SERVERS[name]]
-        on_the_real_date = os.environ | {DATE_SHIFT_VARIABLE: "0"}  # The download checks TLS certificates.
+        with_the_proxy = os.environ | shell_variables.removed
+        on_the_real_date = with_the_proxy | {DATE_SHIFT_VARIABLE: "0"}  # The download checks TLS certificates.
         try:
             subprocess.run(
                 command,

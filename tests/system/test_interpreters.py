@@ -27,9 +27,10 @@ scheduler.start().run_now("work")
 assert started.wait(20)
 '''
 INHERITED_CONTEXT = """
-import contextvars, warnings
+import contextvars
+from tests.support.deprecations import raise_warnings
 
-warnings.simplefilter("error")
+raise_warnings()
 user = contextvars.ContextVar("user", default="nobody")
 user.set("first-visitor")
 scheduler.on("success", lambda event: (print(user.get()), started.set()))

@@ -12,7 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support import store_registry
+from tests.support import shell_variables, store_registry
 from tests.system.chaos import runner
 
 
@@ -57,6 +57,7 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    shell_variables.clear()
     try:
         status = main()
     finally:
