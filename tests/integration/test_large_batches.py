@@ -39,6 +39,18 @@ def test_large_jobs_are_split_into_small_requests(store, write, kind):
     assert [job.kwargs["text"] == TEXTS[kind] for job in store.find_jobs()] == [True] * COUNT
 
 
+def test_small_jobs_share_requests_again_after_large_ones():
+    def count_requests(jobs):
+        store = MemoryStore()
+        with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
+            assert store.put_jobs(jobs) == len(jobs)
+        return send.call_count
+
+    large = list(invoices(TEXTS["plain"]))[:20]  # These need two batches.
+    small = [(f"reminder:{number}", "mail", LATER) for number in range(20)]
+    assert count_requests(small) < count_requests(large) == count_requests(large + small)
+
+
 def test_error_counts_the_large_jobs_that_have_been_put():
     store = MemoryStore()
     with pytest.raises(ConfigurationError) as raised:

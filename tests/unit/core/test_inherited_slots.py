@@ -14,6 +14,9 @@ DAILY = Every(days=1, start=from_ms(SLOT_MS))
 JITTER_MS = 20 * MINUTE_MS
 OPTIONS = {"jitter": JITTER_MS / 1000, "max_late": 2 * JITTER_MS / 1000}
 each_kind = pytest.mark.parametrize("is_stored", [False, True], ids=["in code", "stored"])
+each_interruption = pytest.mark.parametrize(
+    ("minutes", "outcome"), [(3, (1, False)), (7, (0, True))], ids=["short interruption", "downtime"]
+)
 
 
 class Site(World):
@@ -88,6 +91,15 @@ def test_inherited_slots_stay_spread_over_the_rest_of_their_jitter(is_stored, mi
     assert sum(at_ms < (minutes + 1) * MINUTE_MS for _, at_ms in site.calls) <= 5
 
 
+@each_kind
+@pytest.mark.parametrize(("share", "minute"), [(0.25, 14), (0.75, 18)])
+def test_delay_of_an_inherited_slot_is_drawn_between_the_deploy_and_the_end_of_the_jitter(is_stored, share, minute):
+    site = Site(is_stored)
+    site.deploy(12 * MINUTE_MS, site.start(), share=share)
+    site.advance_to(JITTER_MS)
+    assert site.calls == [("job-0", pytest.approx(minute * MINUTE_MS, abs=1_000))]
+
+
 @pytest.mark.parametrize(
     ("down_minutes", "up_minutes", "outcome"),
     [(6, 10, (1, False)), (6, 12, (0, True)), (18, 21, (0, True))],
@@ -111,6 +123,27 @@ def test_downtime_is_passed_on_too():
     site.advance_to(7 * MINUTE_MS)
     site.deploy(8 * MINUTE_MS, site.start())
     assert site.outcome() == (0, True)
+
+
+@each_interruption
+def test_long_outage_is_downtime_although_the_instance_keeps_running(minutes, outcome):
+    site = Site()
+    old = site.start()
+    site.advance_to(-1_000)
+    site.cut()
+    site.advance(minutes * MINUTE_MS)
+    site.restore()
+    site.deploy(12 * MINUTE_MS, old)
+    assert site.outcome() == outcome
+
+
+@each_interruption
+def test_downtime_ends_the_attendance_that_an_instance_has_inherited(minutes, outcome):
+    site = Site()
+    second = site.deploy(MINUTE_MS, site.start())
+    second.freeze(minutes * MINUTE_MS)
+    site.deploy(12 * MINUTE_MS, second)
+    assert site.outcome() == outcome
 
 
 @pytest.mark.parametrize("other_job", ["other", "job-1"], ids=["with its own job", "with one of the jobs"])

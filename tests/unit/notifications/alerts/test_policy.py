@@ -27,9 +27,17 @@ class Instance:
         self.records = records
         self.subjects, self.texts = [], []
         self.mail_is_down = False
+        self.has_queued_events = False
         listeners = Listeners()
         listeners.add_alert(self.mail)
-        self.alerts = Alerts(listeners, records.store, records.wall_ms, records.wall_ms(), own_names=lambda: {"own"})
+        self.alerts = Alerts(
+            listeners,
+            records.store,
+            records.wall_ms,
+            records.wall_ms(),
+            own_names=lambda: {"own"},
+            has_queued_events=lambda: self.has_queued_events,
+        )
 
     def mail(self, subject, text):
         self.subjects.append(subject)
@@ -220,6 +228,19 @@ def test_unsaved_alert_that_gathers_lost_slots_holds_up_no_other_during_a_stop(s
     instance.alerts.hurry(5_000)
     instance.wait(0)
     assert instance.subjects == ["own failed"]
+
+
+def test_successor_sends_at_once_an_alert_that_gave_way_during_a_stop(scripted, instance):
+    instance.alerts.receive_nearly_full(Finding("note", "memory", "91% are used", "Free some."), "web-1")
+    instance.has_queued_events = True
+    instance.alerts.hurry(5_000)
+    instance.alerts.step()  # This saves the alert.
+    instance.alerts.step()  # The alert gives way to the queued events, and then the process ends.
+    successor = Instance(scripted)
+    successor.alerts.resume()
+    successor.wait(5)
+    assert instance.texts == []
+    assert [text[:3] for text in successor.texts] == ["91%"]
 
 
 def test_closing_instance_leaves_an_alert_that_a_rival_is_sending(scripted, instance):
