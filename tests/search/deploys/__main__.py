@@ -3,6 +3,7 @@
 import argparse
 import pprint
 
+from tests.search.deploys import lagging
 from tests.search.deploys.trial import run_seed
 from tests.support.harness import START_MS
 
@@ -11,10 +12,11 @@ def main():
     parser = argparse.ArgumentParser(prog="python -m tests.search deploys", description=__doc__)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--count", type=int, default=1)
+    parser.add_argument("--lagging", action="store_true", help="Play the incidents of an instance that lags behind.")
     options = parser.parse_args()
     slots = promised = violations = 0
     for seed in range(options.seed, options.seed + options.count):
-        trial, outcome = run_seed(seed)
+        trial, outcome = lagging.run_seed(seed) if options.lagging else run_seed(seed)
         if options.count == 1:
             _print_history(trial)
         for violation in outcome.violations:

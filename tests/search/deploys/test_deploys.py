@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from leaselib._core.attendance import Attendance
+from tests.search.deploys import lagging
 from tests.search.deploys.plan import COMPLICATIONS, make_plan
 from tests.search.deploys.trial import RECOVERY_MS, STOP_TIMEOUT_MS, is_promised, is_stop_cut_off, run_seed
 from tests.support.programs import PROJECT_ROOT
@@ -30,6 +31,22 @@ def violations_of(seeds):
 )
 def test_each_slot_runs_once_while_an_instance_can_start_it(seeds, effort):
     assert violations_of(range(seeds.start * effort, seeds.stop * effort)) == []
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [pytest.param(range(30), marks=pytest.mark.slow), pytest.param(range(30, 300), marks=pytest.mark.release)],
+    ids=str,
+)
+def test_repair_repeats_no_slot_that_a_lagging_instance_has_run(seeds, effort):
+    for seed in range(seeds.start * effort, seeds.stop * effort):
+        assert lagging.run_seed(seed)[1].violations == [], "Replay the seed with --lagging."
+
+
+@pytest.mark.release
+def test_search_notices_a_success_that_stays_listed(monkeypatch):
+    monkeypatch.setattr("leaselib._model.missing.successes.is_listed", lambda *_: False)
+    assert any(lagging.run_seed(seed)[1].violations for seed in range(100))
 
 
 def test_rolling_deploys_alone_leave_every_slot_promised():
