@@ -1,0 +1,57 @@
+"""A dashboard form acts once, although its submissions cannot see each other's uncommitted markers."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+from leaselib import Every
+from leaselib.dashboard import dashboard
+from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.postgres_servers import pgbouncer
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+# While the test holds lock 1, a submission waits between its search for the marker and its insert.
+HOLD_INSERTS = (
+    """
+    CREATE FUNCTION leaselib.hold() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
+    AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END'
+    """,
+    "CREATE TRIGGER hold BEFORE INSERT ON leaselib.board FOR EACH ROW EXECUTE FUNCTION leaselib.hold()",
+)
+WAITING = "SELECT count(*) FROM pg_locks WHERE NOT granted"
+
+
+@pytest.fixture(params=["direct", "pgbouncer", "restricted role"])
+def url(request, server, store, role):
+    with ExitStack() as stack:
+        if request.param == "pgbouncer":
+            yield stack.enter_context(pgbouncer(server, pool=2)).url()
+        elif request.param == "restricted role":
+            server.sql(
+                f"GRANT USAGE ON SCHEMA leaselib TO {role}",
+                f"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leaselib TO {role}",
+                f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leaselib TO {role}",
+                f"ALTER ROLE {role} SET default_transaction_isolation = serializable",
+            )
+            yield server.url(role)
+        else:
+            yield server.url()
+
+
+def test_simultaneous_submissions_act_once(server, admin, store, url, make_store):
+    store.put_job("sync", "sync", Every(3600))
+    apps = [dashboard(make_store(url), authorize=allow_all) for _ in range(2)]
+    form = hidden_fields(fetch(apps[0], "/job?name=sync").body, "pause")
+    server.sql(*HOLD_INSERTS)
+
+    with ThreadPoolExecutor(len(apps)) as pool, admin.transaction():
+        admin.execute("SELECT pg_advisory_xact_lock(1)")
+        submissions = [pool.submit(fetch, app, "/act", form) for app in apps]
+        until(lambda: server.sql(WAITING) == [(2,)], "both submissions to wait")
+
+    results = [submission.result().headers["Location"].rpartition("=")[2] for submission in submissions]
+    assert sorted(results) == ["pause", "repeated"]
+    assert server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == [(0,)]
