@@ -1,8 +1,9 @@
-"""Stops of uvicorn and uWSGI in which the application, another package or the user interferes."""
+"""Stops of gunicorn, uvicorn and uWSGI in which the application, another package or the user interferes."""
 
 import signal
 import socket
 
+import psutil
 import pytest
 
 from tests.support.processes import signal_group
@@ -66,6 +67,29 @@ def test_one_ctrl_c_lets_a_job_finish_in_a_uvicorn_worker(tmp_path):
         signal_group(server.pid, signal.SIGINT)
         server.wait(PATIENCE_S)
     assert site.facts("finished")
+
+
+@pytest.mark.parametrize(
+    "worker",
+    [
+        "asgi --asgi-loop asyncio asgi:app",
+        "asgi --asgi-loop uvloop asgi:app",
+        "uvicorn_worker.UvicornWorker asgi:app",
+        "sync web:app",
+    ],
+)
+def test_job_finishes_in_a_gunicorn_worker_that_is_retired(tmp_path, worker):
+    own_hook = "def worker_exit(server, worker): import probe; probe.record('own hook')"
+    site = WatchedSite(tmp_path, "plain", {"gunicorn.conf.py": own_hook})
+    site.environment["WORK_LEFT"] = "3"  # The master repeats its SIGTERM every second.
+    with site.hosted_by(f"gunicorn --bind 127.0.0.1:{{PORT}} --worker-class {worker}") as server:
+        site.wait_for(server, lambda: site.facts("begun"), "the job began")
+        (pid,) = site.pids("begun")
+        server.send_signal(signal.SIGTTIN)
+        site.wait_for(server, lambda: site.log().count("Booting worker") == 2, "a second worker booted")
+        server.send_signal(signal.SIGTTOU)
+        site.wait_for(server, lambda: not psutil.pid_exists(pid), "the first worker exited")
+        assert site.pids("finished") == site.pids("own hook") == {pid}
 
 
 @pytest.mark.parametrize(

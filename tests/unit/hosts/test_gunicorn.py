@@ -71,16 +71,21 @@ def test_only_a_worker_that_was_forked_in_an_unknown_way_warns(fake_host, monkey
     assert ("it has no spawn_worker" in caplog.text) is warns
 
 
-def test_hook_of_a_booting_worker_is_extended_once(monkeypatch):
+def test_hooks_of_a_worker_are_extended_once(monkeypatch):
     monkeypatch.setattr(gunicorn, "_has_extended_hook", set())
     calls = []
-    settings = SimpleNamespace(post_worker_init=lambda worker: calls.append("theirs"))
+    settings = SimpleNamespace(
+        post_worker_init=lambda worker: calls.append("theirs"),
+        worker_exit=lambda server, worker: calls.append("their exit"),
+    )
     settings.set = partial(setattr, settings)
     worker = SimpleNamespace(cfg=settings)
     for _ in range(2):
-        call_through(SPAWN, lambda: gunicorn.after_worker_init(lambda: calls.append("ours")), worker=worker)
+        call_through(SPAWN, lambda: gunicorn.after_signal_resets(lambda: calls.append("ours")), worker=worker)
     settings.post_worker_init(worker)
     assert calls == ["theirs", "ours"]
+    settings.worker_exit(None, worker)
+    assert calls[2:] == ["ours", "their exit"]
 
 
 def postpone_recycling(worker):
