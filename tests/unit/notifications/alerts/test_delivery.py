@@ -8,6 +8,8 @@ from leaselib import MemoryStore, StoreError
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries
 from leaselib._notifications.alerts import budget, watchdog
+from leaselib._notifications.alerts.texts import Incident
+from leaselib.events import Event
 from tests.support.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
 
@@ -45,9 +47,11 @@ class SlowStore(MemoryStore):
         self.is_waiting = threading.Event()
         self._release = release
         self._text = text
+        self.matching_requests = 0
 
     def send_batch(self, requests, timeout=10):
         if threading.current_thread().name.endswith("alerts") and self._text in str(requests):
+            self.matching_requests += 1
             self.is_waiting.set()
             self._release.wait(WAIT_S)
         return super().send_batch(requests, timeout)
@@ -130,6 +134,30 @@ def test_stop_saves_a_queued_event_before_it_sends_a_saved_alert(release):
         alert_delivery(app).hurry(WAIT_S * 1000)
         release.set()
     assert saved_counts == [2, 1]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"name": "interrupted", "handed_over": True},
+        {"name": "failed", "reason": "cancelled"},
+        {"name": "skip", "reason": "overlap"},
+        {"name": "skip", "reason": "paused"},
+    ],
+    ids=str,
+)
+def test_event_without_an_alert_does_not_hold_one_back_during_a_stop(release, fields):
+    store, subjects = SlowStore(release, "sending"), []
+    with started(store) as app:
+        app.scheduler.on_problem(lambda subject, text: subjects.append(subject))
+        app.run(lambda: 1 / 0, name="report")
+        assert store.is_waiting.wait(WAIT_S)
+        event = Event(**fields, job="export", slot=None, attempt=None, token=None, runner="web-1", at=store.now())
+        alert_delivery(app).put(Incident(event))
+        alert_delivery(app).hurry(WAIT_S * 1000)
+        release.set()
+    assert len(subjects) == 1
+    assert store.matching_requests == 1, "The alert gave way, and was reserved again."
 
 
 def test_wait_for_alerts_counts_against_the_time_for_pings(caplog, monkeypatch, release):
