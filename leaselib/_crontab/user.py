@@ -7,6 +7,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 
+from leaselib._util.hidden import hide
 from leaselib._util.user import current_user
 
 if sys.platform != "win32":
@@ -30,7 +31,7 @@ def is_current_user(name: str) -> bool:
 
 def environment(variables: Mapping[str, str]) -> dict[str, str]:
     """Return this process's environment with a file's variables. As in cron, the password file supplies defaults."""
-    env = dict(os.environ)
+    env = {name: hide(value) for name, value in os.environ.items()}
     if sys.platform != "win32":
         with suppress(KeyError):
             user = pwd.getpwuid(os.geteuid())

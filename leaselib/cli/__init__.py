@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import Sequence
 
+from leaselib._util.hidden import hide
 from leaselib._util.suggestions import invoked_as
 from leaselib.cli._arguments import URL_VARIABLE
 from leaselib.cli._invocation import current_invocation
@@ -33,7 +34,9 @@ def main(argv: Sequence[str] | None = None, *, default_url: str | None = None) -
     Raises:
         SystemExit: After printing the help or the version.
     """
-    return run_command(sys.argv[1:] if argv is None else argv, default_url or os.environ.get(URL_VARIABLE))
+    argv = [hide(argument) for argument in (sys.argv[1:] if argv is None else argv)]
+    default_url = hide(default_url or os.environ.get(URL_VARIABLE))
+    return run_command(argv, default_url)
 
 
 def run_command(
@@ -52,7 +55,8 @@ def run_command(
     """
     _prepare_streams()
     try:
-        args = parse_arguments(list(argv), default_url, scheduler)
+        args = parse_arguments(list(map(str, argv)), default_url, scheduler)  # Usage errors quote the arguments.
+        args.url = hide(args.url)
         args.given_store, args.scheduler = (given_store, scheduler) if args.url == default_url else (None, None)
         with invoked_as(current_invocation(args.url, default_url, host_program)):
             code = args.run(args)
@@ -101,6 +105,6 @@ def _mask_passwords(message: str, argv: Sequence[str]) -> str:
     """Hide the password of every URL on the command line, including URLs in the wrong position."""
     urls = [argument for argument in argv if "://" in argument and not is_safe_to_show(argument)]
     for url in sorted(urls, key=len, reverse=True):
-        as_quoted_by_argparse = repr(url)[1:-1]
+        as_quoted_by_argparse = repr(str(url))[1:-1]
         message = message.replace(url, mask_url(url)).replace(as_quoted_by_argparse, mask_url(url))
     return message

@@ -54,6 +54,7 @@ class Call(Generic[T]):
         self.error: BaseException | None = None
         self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function
+        del function  # Its `repr` may show a password, and this frame is in the traceback if no thread can start.
         self._pid = os.getpid()
         self._started_ms = clock.SYSTEM.boot_ms()
         try:

@@ -23,6 +23,21 @@ def shows_in_sentry(value):
 def leaking_variables(shows_secret=shows_in_sentry):
     """Name the variables that show the secret, in leaselib's frames above the caller or in the current traceback."""
     frames = [*traceback.walk_stack(sys._getframe()), *traceback.walk_tb(sys.exc_info()[2])]
+    return _leaks_in(frames, shows_secret)
+
+
+def variables_leaked_by(error):
+    """Name the variables that show the secret, in leaselib's frames of an exception and of those that led to it."""
+    return _leaks_in(_chained_frames(error), shows_in_sentry)
+
+
+def _chained_frames(error):
+    yield from traceback.walk_tb(error.__traceback__)
+    for earlier in {error.__cause__, error.__context__} - {None}:
+        yield from _chained_frames(earlier)
+
+
+def _leaks_in(frames, shows_secret):
     ours = [frame for frame, _ in frames if frame.f_globals["__name__"].startswith("leaselib.")]
     assert ours
     return {

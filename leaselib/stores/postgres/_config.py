@@ -15,6 +15,7 @@ from urllib.parse import unquote
 from psycopg import ConnectionInfo, Error, pq
 from psycopg.conninfo import conninfo_to_dict
 
+from leaselib._util.hidden import hide_passwords
 from leaselib._util.validation import check_bool, check_int, check_name
 from leaselib.errors import ConfigurationError
 from leaselib.stores._pool import MAX_IDLE_CONNECTIONS
@@ -114,7 +115,7 @@ def parse_config(
         max_connections=_parse_max_connections(options.get("max_connections", max_connections)),
         display_url=f"postgresql://{user_prefix}{location}",
         connect_timeout_s=_parse_connect_timeout(connect_timeout),
-        parameters=parameters,
+        parameters=hide_passwords(parameters),
         password_provider=password if callable(password) else None,
         role=check_name("role", options["role"]) if "role" in options else None,
         needs_confirmation=options.get("schema") == "public" and "create" not in options,

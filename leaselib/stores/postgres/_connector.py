@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from psycopg import Error, OperationalError
 from psycopg.conninfo import conninfo_attempts
 
+from leaselib._util.hidden import hide
 from leaselib.stores._bounded_call import BoundedCall, describe_failure
 from leaselib.stores._connection import Deadline
 from leaselib.stores._resolver import Resolver
@@ -63,12 +64,11 @@ class Connector:
             raise OperationalError(f"The password function did not return within {deadline.seconds:.3g} s.")
         if (error := call.error) is not None:
             raise OperationalError(f"The password function raised {describe_failure(error)}") from error
-        password = call.result
-        if not is_valid_password(password):
+        if not is_valid_password(call.result):
             raise OperationalError(
-                f"The password function must return non-empty text, got a value of type {type(password).__name__}."
+                f"The password function must return non-empty text, got a value of type {type(call.result).__name__}."
             )
-        return {"password": password}
+        return {"password": hide(call.result)}
 
 
 def _combine(targets: Sequence[Target], errors: Sequence[Error]) -> Error:

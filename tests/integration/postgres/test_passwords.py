@@ -7,6 +7,7 @@ import pytest
 
 from leaselib import ConfigurationError, PostgresStore, StoreError
 from tests.support.sql_stores import raises_transient
+from tests.support.stack_variables import SECRET, variables_leaked_by
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -101,3 +102,10 @@ def test_password_function_does_not_make_other_errors_transient(url, make_store)
     with pytest.raises(StoreError, match="does not exist") as caught:
         store.ping()
     assert not caught.value.transient
+
+
+@pytest.mark.parametrize("password", [SECRET, lambda: SECRET], ids=["string", "function"])
+def test_no_variable_shows_a_rejected_password(url, make_store, password):
+    with pytest.raises(StoreError, match="authentication failed") as caught:
+        make_store(url, password=password).ping()
+    assert not variables_leaked_by(caught.value)

@@ -25,10 +25,10 @@ class Credentials:
         if (error := call.error) is not None:
             raise provider_error(f"it raised {describe_failure(error)}") from error
         match call.result:
-            case [str() | bytes() as password]:
-                return UsernamePasswordCredentialProvider(None, password)
-            case [str() | bytes() | None as username, str() | bytes() as password]:
-                return UsernamePasswordCredentialProvider(username, password)
+            case [str() | bytes()]:
+                return UsernamePasswordCredentialProvider(None, call.result[0])
+            case [str() | bytes() | None, str() | bytes()]:
+                return UsernamePasswordCredentialProvider(*call.result)
         raise provider_error("get_credentials() must return (username, password) or (password,)")
 
 

@@ -159,14 +159,15 @@ class Connector:
     def __init__(self, config: RedisConfig) -> None:
         self._config = config
         self._openers: dict[Address, SocketOpener] = {}
-        provider = config.server_options.get("credential_provider")
+        provider = config.credential_provider
         self._credentials = None if provider is None else Credentials(provider)
         _check_tls_support(config.server_options)
         self._opens_sockets = _accepts_open_socket()
 
     def connect(self, address: Address, options: Mapping[str, Any], deadline: Deadline) -> NodeConnection:
         """Connect and authenticate with the given redis-py options."""
-        if self._credentials is None or "credential_provider" not in options:
+        is_sentinel = options is self._config.sentinel_options
+        if self._credentials is None or is_sentinel:
             return self._open(address, options, deadline)
         try:
             return self._open(address, {**options, "credential_provider": self._credentials.fetch(deadline)}, deadline)

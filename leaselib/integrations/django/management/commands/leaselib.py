@@ -11,6 +11,7 @@ from typing import Any
 
 from django.core.management import BaseCommand, CommandError
 
+from leaselib._util.hidden import hide
 from leaselib.integrations import _command
 from leaselib.integrations.django import _checks
 from leaselib.integrations.django._scheduler import project_scheduler
@@ -43,6 +44,7 @@ class Command(BaseCommand):
         _command.describe_commands(parser, "format_help")
 
     def handle(self, *_args: Any, arguments: list[str], verbosity: int, **options: Any) -> None:
+        arguments = list(map(hide, arguments))
         if arguments[:1] in (["worker"], ["check"]) and not options["skip_checks"]:
             self.check(tags=[_checks.TAG])
         repeated = [f"--{name}={options[name]}" for name in ("settings", "pythonpath") if options.get(name)]

@@ -1,0 +1,31 @@
+"""Keep passwords out of error reports, which show the `repr` of each frame's variables and of their items."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar, cast
+
+T = TypeVar("T")
+
+_SECRET_SUFFIXES = ("password", "_secret", "_key")  # As in sslpassword, oauth_client_secret and scram_client_key.
+
+
+class _Hidden(str):
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "<hidden>"
+
+
+def hide(value: T) -> T:
+    """Return an equal string whose `repr` omits the text, or any other value unchanged.
+
+    Strings that are derived from the result, as by `str()` or `strip()`, are visible again.
+    """
+    # An enum member's own `__str__` would return its name.
+    return cast("T", _Hidden(str.__str__(value))) if isinstance(value, str) else value
+
+
+def hide_passwords(parameters: Mapping[str, T]) -> dict[str, T]:
+    """Hide the secrets among a driver's connection parameters. Its messages need the `repr` of the others."""
+    return {name: hide(value) if name.endswith(_SECRET_SUFFIXES) else value for name, value in parameters.items()}

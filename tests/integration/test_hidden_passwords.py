@@ -1,0 +1,209 @@
+"""Error reporters send the variables of each frame. Those of leaselib must not show a store's password."""
+
+import os
+import queue
+import socket
+import sys
+from contextlib import closing
+from dataclasses import dataclass
+from enum import Enum
+from unittest import mock
+
+import pytest
+import redis
+from flask import Flask
+
+from leaselib import CommandError, PostgresStore, RedisStore, Scheduler, StoreError, open_store
+from leaselib.cli import main
+from leaselib.integrations.flask import Jobs
+from leaselib.stores import Deadline
+from tests.support.ports import free_port
+from tests.support.redis_servers import RedisServer
+from tests.support.resolver import fake_resolver
+from tests.support.stack_variables import SECRET, leaking_variables, variables_leaked_by
+from tests.support.web import Project
+
+
+@dataclass
+class Provider:
+    """A credential provider whose `repr` shows its password."""
+
+    password: str = SECRET
+
+    def get_credentials(self):
+        return "app", self.password
+
+
+STORES = {
+    "postgres": lambda host: open_store(f"postgresql://app:{SECRET}@{host}/shop"),
+    "postgres-query": lambda host: open_store(f"postgresql://{host}/shop?password={SECRET}"),
+    "postgres-tls-key": lambda host: open_store(f"postgresql://{host}/shop?sslpassword={SECRET}"),
+    "postgres-keyword": lambda host: PostgresStore(f"postgresql://{host}/shop", password=SECRET),
+    "postgres-function": lambda host: PostgresStore(f"postgresql://{host}/shop", password=lambda: SECRET),
+    "postgres-bytes": lambda host: PostgresStore(f"postgresql://{host}/shop", password=SECRET.encode),
+    "redis": lambda host: open_store(f"redis://app:{SECRET}@{host}"),
+    "redis-query": lambda host: open_store(f"redis://{host}?password={SECRET}"),
+    "redis-tls-key": lambda host: open_store(f"rediss://{host}?ssl_password={SECRET}"),
+    "redis-provider": lambda host: RedisStore(f"redis://{host}", credential_provider=Provider()),
+    "sentinel": lambda host: open_store(f"redis+sentinel://{host}/jobs?sentinel_password={SECRET}"),
+    "cluster": lambda host: open_store(f"redis+cluster://:{SECRET}@{host}"),
+}
+
+
+@pytest.fixture
+def url():
+    """The URL of a server that refuses connections."""
+    return f"postgresql://app:{SECRET}@127.0.0.1:{free_port()}/shop"
+
+
+@pytest.fixture(params=["refused", "unknown", pytest.param("silent", marks=pytest.mark.slow)])
+def failing_host(request):
+    if request.param == "refused":
+        yield f"127.0.0.1:{free_port()}"
+    elif request.param == "unknown":
+        with fake_resolver():
+            yield "unknown.test"
+    else:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            yield f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+@pytest.mark.parametrize("name", STORES)
+def test_outage(name, failing_host):
+    with closing(STORES[name](failing_host)) as store:
+        for call in (store.ping, store.diagnose):
+            with pytest.raises(StoreError) as caught:
+                call(timeout=0.1)
+            assert not variables_leaked_by(caught.value)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("name", ["redis", "redis-provider", "sentinel", "cluster"])
+def test_password_that_redis_rejects(name):
+    with RedisServer() as server, closing(STORES[name](f"127.0.0.1:{server.port}")) as store:
+        server.client().config_set("requirepass", "another")
+        with pytest.raises(StoreError, match="invalid username-password") as caught:
+            store.diagnose()
+    assert not variables_leaked_by(caught.value)
+
+
+def test_provider_that_fails_while_no_thread_can_start():
+    class ExpiredProvider(Provider):
+        def get_credentials(self):
+            raise PermissionError
+
+    store = RedisStore(f"redis://127.0.0.1:{free_port()}", credential_provider=ExpiredProvider())
+    without_threads = mock.patch("leaselib._util.threads.spawn", side_effect=RuntimeError)
+    with closing(store), without_threads, pytest.raises(redis.ConnectionError, match="PermissionError") as caught:
+        store._shared.topology.connect(None, Deadline(1))
+    assert not variables_leaked_by(caught.value)
+
+
+@pytest.fixture
+def leaks_while_serving(monkeypatch):
+    """The leaks at each start of the dashboard's server, which is then interrupted."""
+    leaks = []
+
+    def look(*_arguments, **_options):
+        leaks.append(leaking_variables())
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("waitress.create_server", look)
+    return leaks
+
+
+def test_command_line(url, monkeypatch, leaks_while_serving):
+    main(["dashboard", url])
+    main(["dashboard"], default_url=url)
+    monkeypatch.setenv("LEASELIB_URL", url)
+    main(["dashboard"])
+    assert leaks_while_serving == [set(), set(), set()]
+
+
+def test_flask_command(url, leaks_while_serving):
+    app = Flask("shop")
+    app.config["LEASELIB_URL"] = url
+    Jobs(app)
+    app.test_cli_runner().invoke(args=["leaselib", "dashboard"])
+    app.test_cli_runner().invoke(args=["leaselib", "dashboard", url])
+    assert leaks_while_serving == [set(), set()]
+
+
+def test_url_in_an_enum_keeps_its_value():
+    app = Flask("shop")
+    app.config["LEASELIB_URL"] = Enum("Urls", {"JOBS": "memory://?namespace=shop"}, type=str).JOBS
+    Jobs(app)
+    assert app.extensions["leaselib"].store.namespace == "shop"
+
+
+@pytest.mark.system
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "start",
+    [
+        pytest.param(lambda ctx: ctx.run([sys.executable, "-c", "1 / 0"]), id="run"),
+        pytest.param(lambda ctx: ctx.run([sys.executable, "-c", "1 / 0"], env=os.environ), id="run-with-env"),
+        pytest.param(lambda ctx: ctx.call(os._exit, 1), id="call"),
+    ],
+)
+def test_environment_of_a_failed_process(start, monkeypatch):
+    monkeypatch.setenv("PGPASSWORD", SECRET)
+    scheduler, leaks = Scheduler("memory://", poll_interval=0.05), queue.Queue()
+
+    @scheduler.handler
+    def back_up(ctx):
+        try:
+            start(ctx)
+        except CommandError as error:
+            leaks.put(variables_leaked_by(error))
+
+    with scheduler:
+        scheduler.enqueue(back_up, jitter=0)
+        assert not leaks.get(timeout=30)
+
+
+DJANGO_PROGRAM = """
+import sys
+import django
+import sentry_sdk
+from django.conf import settings
+from django.core.management import call_command
+from sentry_sdk.transport import Transport
+from leaselib import StoreError
+from tests.support.stack_variables import SECRET
+
+class Printer(Transport):
+    def capture_envelope(self, envelope):
+        print(envelope.get_event())
+
+sentry_sdk.init(transport=Printer(), default_integrations=False, attach_stacktrace=True)
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "HOST": "127.0.0.1", "PORT": sys.argv[1]}
+settings.configure(
+    DATABASES={"default": {**database, "PASSWORD": SECRET}},
+    INSTALLED_APPS=["leaselib.integrations.django"],
+    LEASELIB={"DATABASE": "default"},
+)
+django.setup()
+from leaselib.integrations.django import scheduler
+
+def report_outage():
+    sentry_sdk.capture_message("This event has the worker's stack.")
+    try:
+        scheduler.store.ping()
+    except StoreError:
+        sentry_sdk.capture_exception()
+
+scheduler.run_forever = report_outage
+call_command("leaselib", "worker")
+"""
+
+
+@pytest.mark.system
+@pytest.mark.slow
+def test_sentry_events_of_a_django_worker(tmp_path):
+    project = Project(tmp_path)
+    project.write("shop.py", DJANGO_PROGRAM)
+    events = project.run("shop", str(free_port()))
+    assert SECRET not in events
+    assert "'default_url': '<hidden>'" in events
+    assert "'password': '<hidden>'" in events
