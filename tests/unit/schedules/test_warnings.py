@@ -8,9 +8,10 @@ from zoneinfo import ZoneInfo
 import pytest
 import pytz
 
-from leaselib import At, ConfigurationError, Cron, Every, Schedule, Scheduler
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Schedule, Scheduler
 from leaselib.schedules import explain_schedule, parse_schedule, schedule_warnings
 from leaselib.testing import Simulation
+from tests.support.store_registry import ManualClock
 
 PARIS = ZoneInfo("Europe/Paris")
 SKIPPED = datetime(2040, 3, 25, 2, 30, tzinfo=PARIS)
@@ -40,7 +41,7 @@ DOES_NOT_EXIST = "2040-03-25 02:30:00 does not exist in Europe/Paris"
 def test_each_entry_point_warns_and_keeps_the_slots(
     schedule: Schedule, warning: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    scheduler = Scheduler("memory://", tz="Asia/Tokyo")
+    scheduler = Scheduler(MemoryStore(clock=ManualClock()), tz="Asia/Tokyo")  # Its date is before these schedules end.
     scheduler.add(print, schedule, name="in code")
     scheduler.store.put_job("stored", "handler", schedule)
     scheduler.reschedule("in code", schedule)
