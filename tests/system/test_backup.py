@@ -1,18 +1,19 @@
 """The manual's procedures for a restore lose no work, and repeat none."""
 
+import io
 import re
 import shlex
 import shutil
 import sqlite3
 import subprocess
 import threading
-from contextlib import closing, contextmanager
-from datetime import timedelta
-from functools import partial
+from contextlib import ExitStack, closing, contextmanager, redirect_stdout
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
 
 import pytest
 
-from leaselib import At, Scheduler, open_store
+from leaselib import At, Cron, Scheduler, open_store
 from leaselib.cli import main
 from tests.docs import pages
 from tests.support.postgres_schemas import run_released_script
@@ -23,81 +24,212 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 
-@contextmanager
-def sqlite_store(folder):
-    def copy(source, target):
-        """Use the backup API, as the sqlite3 shell's .backup and .restore do. The shell may not be installed."""
-        with closing(sqlite3.connect(folder / source)) as old, closing(sqlite3.connect(folder / target)) as new:
-            old.backup(new)
-
-    yield f"sqlite:///{folder}/jobs.db", lambda: copy("jobs.db", "backup.db"), lambda: copy("backup.db", "jobs.db")
-
-
-@contextmanager
-def postgres_store(folder):
-    with postgres_server() as server:
-        server.sql("CREATE DATABASE shop")
-
-        yield (
-            server.url(database="shop"),
-            partial(run_from_manual, server, "pg_dump"),
-            partial(restore_postgres, server),
-        )
-
-
-def run_from_manual(server, *tools):
-    """Run the manual's commands for these tools in order."""
-    for command in pages.code_spans(pages.read("stores.md")):
-        if command.startswith(tools):
-            tool, *arguments = shlex.split(command)
-            server.run(tool, "-h", "127.0.0.1", "-p", str(server.port), "-U", "postgres", *arguments)
-
-
-def restore_postgres(server):
-    run_from_manual(server, "psql ", "pg_restore ")
-
-
-@contextmanager
-def redis_store(folder):
-    with RedisServer({"appendonly": "no", "repl-diskless-sync": "no"}) as server:
-
-        def back_up():
-            client = server.program.path.with_name(server.program.path.name.replace("server", "cli"))
-            subprocess.run([client, "-p", str(server.port), "--rdb", folder / "backup.rdb"], check=True)
-
-        def restore():
-            server.kill()
-            shutil.copy(folder / "backup.rdb", server.folder / "dump.rdb")
-            server.start()
-
-        yield server.url(), back_up, restore
-
-
-STORES = {"sqlite": sqlite_store, "postgres": postgres_store, "redis": redis_store}
+CHOICE = "Backup and restore"
+RECOVERY = "Recovering deleted jobs"
 
 
 def section(heading):
     return pages.read("stores.md").partition(f"# {heading}\n")[2].partition("\n#")[0]
 
 
+def table_row(heading, label):
+    """Return the other cells of the row that begins with the label."""
+    row = re.search(rf"^ *\| {label}[^|]*\|(.*)\|$", section(heading), re.MULTILINE)
+    assert row, f"{heading!r} has no row for {label!r}."
+    return row[1].split("|")
+
+
+def backup_commands(label):
+    return pages.code_spans(table_row("Commands for each store", label)[0])
+
+
+def restore_commands(label):
+    return pages.code_spans(table_row("Commands for each store", label)[1])
+
+
+def copy_commands(label):
+    return pages.code_spans(table_row(RECOVERY, label)[0])
+
+
+def linked_headings(text):
+    headings = re.findall(r"^#+ (.*)", pages.read("stores.md"), re.MULTILINE)
+    by_anchor = {pages.anchor(heading): heading for heading in headings}
+    return [by_anchor[anchor] for anchor in re.findall(r"\]\(#(.*?)\)", text)]
+
+
+def steps_of(heading):
+    return re.split(r"^\d\. ", section(heading), flags=re.MULTILINE)[1:]
+
+
 def run_command(command, **placeholders):
     return main([placeholders.get(word, word) for word in shlex.split(command)[1:]])
 
 
-def run_section(heading, **placeholders):
-    """Run the commands in a section's code blocks, and return their exit codes."""
-    commands = re.findall(r"^ *(leaselib [a-z]+ [A-Za-z_:/.]+.*)$", section(heading), re.MULTILINE)
-    return [run_command(command, **placeholders) for command in commands]
+def run_blocks(text, **placeholders):
+    """Run the commands in the text's code blocks. Only the import of recovered jobs may leave some out."""
+    for command in re.findall(r"^ +(leaselib .*)$", text, re.MULTILINE):
+        allowed_codes = (0, 1) if command.startswith("leaselib import URL") else (0,)
+        assert run_command(command, **placeholders) in allowed_codes
 
 
-def run_span(heading, containing, **placeholders):
-    (command,) = (span for span in pages.code_spans(section(heading)) if containing in span)
+def run_span(text, containing, **placeholders):
+    (command,) = (span for span in pages.code_spans(text) if containing in span)
     assert run_command(command, **placeholders) == 0
 
 
 def follow_manual(containing, url):
-    for command in pages.example("stores.md", containing, "shell").splitlines():
-        assert run_command(command, URL=url) == 0
+    (step,) = (step for step in steps_of("Restoring without an export") if containing in step)
+    run_blocks(step, URL=url)
+
+
+class SQLiteDatabase:
+    def __init__(self, _stack):
+        self.url = f"sqlite:///{Path.cwd()}/jobs.db"
+
+    def _copy(self, source, target):
+        """Use the backup API, as the sqlite3 shell's .backup and .restore do. The shell may not be installed."""
+        with closing(sqlite3.connect(source)) as old, closing(sqlite3.connect(target)) as new:
+            old.backup(new)
+
+    def back_up(self):
+        self._copy("jobs.db", "backup.db")
+
+    def restore(self):
+        self._copy("backup.db", "jobs.db")
+
+    def load_copy(self):
+        (command,) = copy_commands("SQLite")
+        subprocess.run(shlex.split(command), check=True)
+        return "sqlite:///copy.db"
+
+    def empty(self):
+        for file in Path.cwd().glob("jobs.db*"):
+            file.unlink()
+
+    def damage(self):
+        self.empty()
+        Path("jobs.db").write_text("damaged" * 1000)
+
+    def set_aside(self):
+        self.empty()
+
+
+class PostgresDatabase:
+    def __init__(self, stack):
+        self.server = stack.enter_context(postgres_server())
+        self.server.sql("CREATE DATABASE shop")
+        self.url = self.server.url(database="shop")
+
+    def _run(self, commands):
+        for command in commands:
+            tool, *arguments = shlex.split(command)
+            self.server.run(tool, "-h", "127.0.0.1", "-p", str(self.server.port), "-U", "postgres", *arguments)
+
+    def back_up(self):
+        self._run(backup_commands("PostgreSQL"))
+
+    def restore(self):
+        rename, *others = restore_commands("PostgreSQL")
+        has_schema = self.server.sql("SELECT 1 FROM pg_namespace WHERE nspname = 'leaselib'", database="shop")
+        self._run([rename, *others] if has_schema else others)
+
+    def load_copy(self):
+        self._run(copy_commands("PostgreSQL"))
+        return self.server.url(database="shop_copy")
+
+    def empty(self):
+        # Dropping the schema could deadlock with a running instance.
+        self.server.sql("ALTER SCHEMA leaselib RENAME TO lost", database="shop")
+
+    def damage(self):
+        self.server.sql("DROP TABLE leaselib.runs CASCADE", database="shop")
+
+    def set_aside(self):
+        self._run(restore_commands("PostgreSQL")[:1])
+
+
+class RedisDatabase:
+    def __init__(self, stack):
+        self.stack = stack
+        self.server = self._new_server()
+        self.url = self.server.url()
+
+    def _new_server(self):
+        return self.stack.enter_context(RedisServer({"appendonly": "no", "repl-diskless-sync": "no"}))
+
+    def _load_backup(self, server):
+        server.kill()
+        shutil.copy("backup.rdb", server.folder / "dump.rdb")
+        server.start()
+
+    def back_up(self):
+        program = self.server.program.path
+        client = program.with_name(program.name.replace("server", "cli"))
+        (command,) = backup_commands("Redis")
+        subprocess.run([client, "-p", str(self.server.port), *shlex.split(command)[1:]], check=True)
+
+    def restore(self):
+        self._load_backup(self.server)
+
+    def load_copy(self):
+        server = self._new_server()  # The manual's port may be in use.
+        self._load_backup(server)
+        return server.url()
+
+    def empty(self):
+        with self.server.client() as client:
+            client.flushdb()
+
+    def damage(self):
+        self.server.kill()
+        (self.server.folder / "dump.rdb").write_text("damaged")
+
+    def set_aside(self):
+        (self.server.folder / "dump.rdb").unlink()
+        self.server.start()
+
+
+class ExportFile:
+    """A backup that is made with leaselib's commands, instead of the database's own."""
+
+    def __init__(self, url):
+        self.url = url
+
+    def _run(self, commands):
+        assert [run_command(command, URL=self.url) for command in commands] == [0]
+
+    def back_up(self):
+        self._run(backup_commands("Any"))
+
+    def restore(self):
+        self._run(restore_commands("Any"))
+
+    def load_copy(self):
+        self._run(copy_commands("Export file"))
+        return "sqlite:///copy.db"
+
+
+@pytest.fixture
+def stack(tmp_path, monkeypatch):
+    """Work in an empty folder, and stop the servers afterwards."""
+    monkeypatch.chdir(tmp_path)
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def database(cluster_store, stack):
+    return {"sqlite": SQLiteDatabase, "postgres": PostgresDatabase, "redis": RedisDatabase}[cluster_store](stack)
+
+
+@pytest.fixture(params=["native", pytest.param("export", marks=pytest.mark.release)])
+def backup(request, database):
+    return database if request.param == "native" else ExportFile(database.url)
+
+
+@pytest.fixture
+def site(database):
+    return MailSite(database.url)
 
 
 def count_ended_runs(store, job):
@@ -105,20 +237,25 @@ def count_ended_runs(store, job):
 
 
 class MailSite:
-    """A site whose mails are named after what happens to them around the backup."""
+    """A site with a daily report, whose mails are named after what happens to them around the backup."""
 
     SENT = ("sent before", "sent since", "sent since, and expired", "new and sent")
-    WAITING = ("waiting", "waiting for a retry", "new and waiting", "new and waiting for a retry")
+    WAITING_IN_BACKUP = ("waiting", "waiting for a retry", "named")
+    NEW_AND_WAITING = ("new and waiting", "new and waiting for a retry")
 
     def __init__(self, url):
         self.url = url
         self.sent = []
         self.names = {}
+        self.reports = []
+        self.report_hour = (datetime.now(timezone.utc) - timedelta(hours=2)).hour
         self.server_is_down = False
 
     @contextmanager
     def scheduler(self):
-        scheduler = Scheduler(self.url, jitter=0, poll_interval=0.1)
+        scheduler = Scheduler(self.url, jitter=0, poll_interval=0.1, heartbeat=0.5)
+        daily = Cron(hour=self.report_hour)
+        scheduler.add(lambda ctx: self.reports.append(ctx.slot), daily, name="report", catch_up="23h")
 
         @scheduler.handler
         def send(ctx, mail):
@@ -135,30 +272,38 @@ class MailSite:
             for mail in mails:
                 self.names[mail] = web.enqueue("send", kwargs={"mail": mail}, delay="1d")
 
+    def put(self, mail):
+        with self.scheduler() as web:
+            web.store.put_job(mail, "send", At(web.store.now() + timedelta(days=1)), kwargs={"mail": mail})
+        self.names[mail] = mail
+
     def delete(self, *mails):
         with self.scheduler() as web:
             for mail in mails:
                 assert web.delete_job(self.names[mail])
 
     def work(self, *mails, server_is_down=False):
-        """Make those of these mails due that are waiting, and run a worker until it has tried them."""
         self.server_is_down = server_is_down
-        with self.scheduler() as worker:
-            store = worker.store
-            jobs = [store.get_job(self.names[mail]) for mail in mails]
-            waiting = [job.name for job in jobs if job is not None and not job.finished]
-            earlier_runs = {name: count_ended_runs(store, name) for name in waiting}
-            for name in waiting:
-                store.reschedule(name, At(store.now() + timedelta(seconds=0.3)))
-            with worker:
-                until(lambda: all(count_ended_runs(store, name) > earlier_runs[name] for name in waiting), "the mails")
+        with self.scheduler() as worker, worker:
+            self._try_mails(worker.store, mails)
+
+    def _try_mails(self, store, mails):
+        """Make those of these mails due that are waiting, and wait until the worker has tried them."""
+        jobs = [store.get_job(self.names[mail]) for mail in mails]
+        waiting = [job.name for job in jobs if job is not None and not job.finished]
+        earlier_runs = {name: count_ended_runs(store, name) for name in waiting}
+        for name in waiting:
+            store.reschedule(name, At(store.now() + timedelta(seconds=0.3)))
+        until(lambda: all(count_ended_runs(store, name) > earlier_runs[name] for name in waiting), "the mails")
 
     def live_through(self, back_up):
         self.enqueue(
             "sent before", "sent since", "sent since, and expired", "waiting", "waiting for a retry", "deleted"
         )
+        self.put("named")
         self.work("sent before")
         self.work("waiting for a retry", server_is_down=True)
+        assert len(self.reports) == 1
         back_up()
         self.enqueue("new and sent", "new and waiting", "new and waiting for a retry")
         self.work("sent since", "sent since, and expired", "new and sent")
@@ -166,87 +311,165 @@ class MailSite:
         self.delete("deleted", "sent since, and expired")
         assert sorted(self.sent) == sorted(self.SENT)
 
-    def send_the_rest(self):
+    def go_on_through(self, lose_data):
+        """Keep a worker running through the loss. Then enqueue more, and send a mail that is waiting in the backup."""
+        self.server_is_down = False
+        with self.scheduler() as worker, worker:
+            self._try_mails(worker.store, ["new and waiting"])
+            lose_data()
+            self.enqueue("sent after the loss", "waiting after the loss")
+            self.put("named")
+            with closing(open_store(self.url)) as store:
+                until(lambda: "report" in store.jobs(), "the report to be registered again")
+                self._try_mails(store, ["sent after the loss", "named"])
+        assert len(self.reports) == 1
+
+    def check_sends_once(self, *mails):
+        """Check that a new worker sends exactly these mails, and does not repeat the report."""
+        self.sent.clear()
         self.work(*self.names)
-        return sorted(self.sent)
+        assert sorted(self.sent) == sorted(mails)
+        assert len(self.reports) == 1
 
 
-def test_each_mail_is_sent_once_across_a_restore(cluster_store, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    with STORES[cluster_store](tmp_path) as (url, back_up, restore):
-        site = MailSite(url)
-        site.live_through(back_up)
+class Operator:
+    """Follows the manual's numbered steps, and notes the mails for which they needed the application's records."""
 
-        assert run_section("Before a restore", URL=url) == [0]
-        restore()
-        site.url = f"{url}?namespace=restored"
-        assert run_section("After a restore", URL=url, NEW_URL=site.url) == [0, 0, 0]
+    def __init__(self, site, database, backup):
+        self.site = site
+        self.database = database
+        self.backup = backup
+        self.urls = {"URL": site.url, "NEW_URL": f"{site.url}?namespace=restored"}
+        self.deleted = set()
 
-        assert site.send_the_rest() == sorted(site.SENT + site.WAITING)
+    def restore_store_that(self, condition):
+        _, procedure = table_row(CHOICE, condition)
+        for heading in linked_headings(procedure):
+            self.follow(steps_of(heading))
 
+    def follow(self, steps):
+        for step in steps:
+            if step.startswith("Set the damaged store aside"):
+                self.database.set_aside()
+            if "restore the backup with" in step.lower():
+                self.backup.restore()
+            if step.startswith("Load the backup") and "BACKUP_URL" not in self.urls:
+                self.urls["BACKUP_URL"] = self.backup.load_copy()
+            if reference := re.match(r"Follow steps 1 to (\d)", step):
+                (heading,) = linked_headings(step)
+                self.follow(steps_of(heading)[: int(reference[1])])
+            if step.startswith("Start everything with `NEW_URL`"):
+                self.move_to_new_url()
+            if "leaselib delete" in step:
+                self._delete_unwanted_mails(step)
+            else:
+                run_blocks(step, **self.urls)
 
-def test_each_mail_is_sent_once_across_a_restore_without_an_export(cluster_store, tmp_path, capsys):
-    steps = "Restoring without an export"
-    with STORES[cluster_store](tmp_path) as (url, back_up, restore):
-        site = MailSite(url)
-        site.live_through(back_up)
+    def move_to_new_url(self):
+        self.site.url = self.urls["URL"] = self.urls["NEW_URL"]
 
-        restore()
-        follow_manual("cancel URL", url)
-        capsys.readouterr()
-        run_span(steps, "status", URL=url, NAME="send")
-        listed = re.findall(r'arguments {"mail": "(.*)"}', capsys.readouterr().out)
-        for mail in set(listed) - set(site.WAITING):
-            run_span(steps, "delete", URL=url, JOB=site.names[mail])
-        site.enqueue(*set(site.WAITING) - set(listed))
-        assert run_section(steps, URL=url) == [0]
-
-        assert site.send_the_rest() == sorted(site.SENT + site.WAITING)
-
-
-def test_deleted_mail_is_recovered_from_a_backup(cluster_store, tmp_path, monkeypatch, capsys):
-    steps = "Recovering deleted jobs"
-    monkeypatch.chdir(tmp_path)
-    backup_url = "sqlite:///elsewhere.db"
-
-    def back_up_and_restore_elsewhere():
-        assert main(["export", url, "--output", "copy.jsonl"]) == 0
-        assert main(["import", backup_url, "copy.jsonl"]) == 0
-
-    with STORES[cluster_store](tmp_path) as (url, _, _):
-        site = MailSite(url)
-        site.live_through(back_up_and_restore_elsewhere)
-
-        assert run_section(steps, URL=url, BACKUP_URL=backup_url) == [0, 0, 1, 0]
-        listed = re.findall(r'arguments {"mail": "(.*)"}', capsys.readouterr().out)
-        assert sorted(listed) == ["deleted", "sent since, and expired"]
-        site.delete("sent since, and expired")
-        run_span(steps, "resume", URL=url)
-
-        assert site.send_the_rest() == sorted([*site.SENT, *site.WAITING, "deleted"])
+    def _delete_unwanted_mails(self, step):
+        with redirect_stdout(io.StringIO()) as listing:
+            assert run_command(re.search(r"leaselib status [^`\n]+", step)[0], NAME="send", **self.urls) == 0
+        for mail in re.findall(r'stored job: .* arguments {"mail": "(.*)"}', listing.getvalue()):
+            if mail in self.site.sent or mail == "deleted":
+                run_span(step, "delete", JOB=self.site.names[mail], **self.urls)
+                self.deleted.add(mail)
 
 
-def test_deleted_mail_is_recovered_during_a_restore(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    with sqlite_store(tmp_path) as (url, back_up, restore):
-        site = MailSite(url)
-        site.live_through(back_up)
-        run_section("Before a restore", URL=url)
-        restore()
-        site.url = f"{url}?namespace=restored"
-        run_section("After a restore", URL=url, NEW_URL=site.url)
-
-        advice = re.search(r"use `(\w+)` for\s+`(\w+)`, and your old URL for `(\w+)`", section("After a restore"))
-        new_name, target, source = advice.groups()
-        urls = {target: {"NEW_URL": site.url}[new_name], source: url}
-        run_section("Recovering deleted jobs", **urls)
-        site.delete("sent since, and expired")
-        run_span("Recovering deleted jobs", "resume", **urls)
-
-        assert site.send_the_rest() == sorted([*site.SENT, *site.WAITING, "deleted"])
+@pytest.fixture
+def operator(site, database, backup):
+    return Operator(site, database, backup)
 
 
-def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_path):
+@pytest.mark.parametrize("backup", ["native"], indirect=True)  # An export file is never restored over an intact store.
+def test_intact_store(site, backup, operator):
+    site.live_through(backup.back_up)
+
+    operator.restore_store_that("Is intact")
+
+    site.check_sends_once(*site.WAITING_IN_BACKUP, *site.NEW_AND_WAITING)
+    assert operator.deleted == set()
+
+
+def test_unreadable_store(site, database, backup, operator):
+    site.live_through(backup.back_up)
+    database.damage()
+    assert main(["export", site.url, "--timeout", "1"]) == 1
+
+    operator.restore_store_that("Is unreadable")
+
+    site.check_sends_once(*site.WAITING_IN_BACKUP)
+    assert operator.deleted == {"sent since", "sent since, and expired", "deleted"}
+
+
+def test_store_that_lacks_some_jobs(site, backup, operator):
+    site.live_through(backup.back_up)
+    site.delete(*site.WAITING_IN_BACKUP)
+
+    operator.restore_store_that("Lacks some jobs")
+
+    site.check_sends_once(*site.WAITING_IN_BACKUP, *site.NEW_AND_WAITING)
+    assert operator.deleted == {"sent since, and expired", "deleted"}
+
+
+def test_store_that_was_emptied_while_the_site_went_on(site, database, backup, operator):
+    site.live_through(backup.back_up)
+    site.go_on_through(database.empty)
+
+    operator.restore_store_that("Was emptied")
+
+    site.check_sends_once("waiting", "waiting for a retry", "waiting after the loss")
+    assert operator.deleted == {"sent since", "sent since, and expired", "deleted"}
+
+
+@pytest.mark.release
+def test_store_that_is_still_empty(site, database, backup, operator):
+    site.live_through(backup.back_up)
+    database.empty()
+
+    operator.restore_store_that("Was emptied")
+
+    site.check_sends_once(*site.WAITING_IN_BACKUP)
+
+
+@pytest.mark.release
+def test_job_in_code_gets_its_last_success_back(site, database, backup, operator):
+    site.live_through(backup.back_up)
+    site.go_on_through(database.empty)
+
+    steps = section("Preferring the backup's state of a job")
+    run_span(steps, "export", **operator.urls)
+    file = Path("current.jsonl")
+    file.write_text(re.sub(r'.*"name": "report".*\n', "", file.read_text()))
+    run_span(steps, "import", **operator.urls)
+    run_span(steps, "pause", **operator.urls)
+    operator.move_to_new_url()
+    operator.restore_store_that("Was emptied")
+
+    site.check_sends_once("waiting", "waiting for a retry", "waiting after the loss")
+    with closing(open_store(site.url)) as store:
+        assert [run.status for run in store.runs("report")] == ["success"]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("backup", ["native"], indirect=True)
+def test_emptied_store_whose_database_must_be_restored(site, database, backup, operator):
+    site.live_through(backup.back_up)
+    site.go_on_through(database.empty)
+
+    operator.follow(steps_of("Before a restore") + steps_of("After a restore"))
+    old_url_name = re.search(r"your old URL for `(\w+)`", section("After a restore"))[1]
+    operator.urls[old_url_name] = database.url
+    operator.restore_store_that("Was emptied")
+
+    site.check_sends_once("waiting", "waiting for a retry", "waiting after the loss")
+
+
+@pytest.mark.parametrize("backup", ["native"], indirect=True)  # An export file has these runs as failed already.
+@pytest.mark.parametrize("condition", ["Is unreadable", pytest.param("Was emptied", marks=pytest.mark.release)])
+def test_completed_runs_do_not_start_again_after_a_restore(database, operator, condition):
+    url = database.url
     starts, release = [], threading.Event()
 
     def work(ctx):
@@ -262,27 +485,35 @@ def test_completed_runs_do_not_start_again_after_a_restore(cluster_store, tmp_pa
     def statuses(store):
         return [run.status for job in ("in code", "stored") for run in store.runs(job)]
 
-    with STORES[cluster_store](tmp_path) as (url, back_up, restore):
-        with closing(Scheduler(url).store) as store:
-            slot = store.now()
-            store.put_job("stored", "work", At(slot))
-        with make_scheduler() as scheduler:
-            until(lambda: len(starts) == 2, "both runs to start")
-            back_up()
-            release.set()
-            until(lambda: statuses(scheduler.store) == ["success"] * 2, "both runs to complete")
+    with closing(Scheduler(url).store) as store:
+        slot = store.now()
+        store.put_job("stored", "work", At(slot))
+    with make_scheduler() as scheduler:
+        until(lambda: len(starts) == 2, "both runs to start")
+        database.back_up()
+        release.set()
+        until(lambda: statuses(scheduler.store) == ["success"] * 2, "both runs to complete")
+    scheduler.store.close()
+    if condition == "Was emptied":
+        database.empty()
+        # An export counts a run with a live lease as failed, whether or not it was cancelled.
+        copy_url = operator.urls["BACKUP_URL"] = database.load_copy()
+        with closing(open_store(copy_url)) as copy:
+            until(lambda: all(run.lease_end < copy.now() for run in copy.unfinished(starts)), "the leases to expire")
+    else:
+        database.damage()
 
-        restore()
-        follow_manual("cancel URL", url)
-        with make_scheduler() as scheduler:
-            follow_manual("resume URL", url)
-            until(lambda: "running" not in statuses(scheduler.store), "the restored runs to end")
-            assert statuses(scheduler.store) == ["failed"] * 2
+    operator.restore_store_that(condition)
+    with make_scheduler() as scheduler:
+        until(lambda: "running" not in statuses(scheduler.store), "the restored runs to end")
+        assert statuses(scheduler.store) == ["failed"] * 2
     assert sorted(starts) == ["in code", "stored"]
 
 
 @pytest.mark.parametrize(("remedy", "repeated"), [("wait", []), ("catch_up=0", []), (None, ["new"])])
-def test_job_that_is_newer_than_the_backup_does_not_repeat_its_slot(tmp_path, remedy, repeated):
+def test_job_that_is_newer_than_the_backup_does_not_repeat_its_slot(stack, remedy, repeated):
+    database = SQLiteDatabase(stack)
+    url = database.url
     starts = []
 
     def make_scheduler(**jobs):
@@ -292,15 +523,15 @@ def test_job_that_is_newer_than_the_backup_does_not_repeat_its_slot(tmp_path, re
         return scheduler
 
     assert remedy is None or remedy in section("Restoring without an export")
-    with sqlite_store(tmp_path) as (url, back_up, restore), closing(open_store(url)) as store:
+    with closing(open_store(url)) as store:
         slot = store.now()
-        back_up()
+        database.back_up()
         with make_scheduler(new=(slot, 3600)):
             until(lambda: starts, "the first run")
         stopped = store.now()
         starts.clear()
 
-        restore()
+        database.restore()
         follow_manual("cancel URL", url)
         catch_up = {"wait": 1, "catch_up=0": 0, None: 3600}[remedy]
         if remedy == "wait":
@@ -312,15 +543,15 @@ def test_job_that_is_newer_than_the_backup_does_not_repeat_its_slot(tmp_path, re
     assert sorted(starts) == ["later", *repeated]
 
 
-def test_postgres_backups_from_before_an_upgrade_are_restored():
-    with postgres_server() as server, closing(open_store(server.url(database="shop"))) as store:
-        server.sql("CREATE DATABASE shop")
+def test_postgres_backups_from_before_an_upgrade_are_restored(stack):
+    database = PostgresDatabase(stack)
+    with closing(open_store(database.url)) as store:
         for version in (7, 8):
-            with server.admin("shop") as admin:
+            with database.server.admin("shop") as admin:
                 admin.execute("DROP SCHEMA IF EXISTS leaselib CASCADE")
                 run_released_script(admin, version)
                 admin.execute("""INSERT INTO leaselib.jobs VALUES ('default', 'before', 0, NULL, 0, '{"since": 1}')""")
-            run_from_manual(server, "pg_dump")
+            database.back_up()
             store.put_job("after", "work", At(store.now()))
-            restore_postgres(server)
+            database.restore()
             assert store.jobs() == ["before"]
