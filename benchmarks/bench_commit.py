@@ -2,7 +2,7 @@
 
     python benchmarks/bench_commit.py [--stores sqlite redis postgres] [--rounds 3] [--jobs 2000]
 
-Redis and PostgreSQL are 20 ms away. Huey and release 1.1 store one job at a time, so they skip the largest commit.
+Redis and PostgreSQL are 20 ms away. Huey stores one job at a time, so it skips the largest commit.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ from harness.common import (
     number,
     positive,
     proxied,
-    release_source,
     require_packages,
     store_url,
     versions,
@@ -53,15 +52,13 @@ def measure(kind: str, server: str, library: str, source: Path, sizes: list[int]
 
 def commit_table(servers: Mapping[str, str], rounds: int, jobs: int = JOBS) -> str:
     sizes = [1, jobs, 10 * jobs]
-    with release_source("1.1.0") as old_source:
-        measurements = {}
-        for kind, server in servers.items():
-            on_store = partial(measure, kind, server)
-            measurements[kind, "leaselib"] = partial(on_store, "leaselib", PROJECT, sizes)
-            measurements[kind, "leaselib 1.1"] = partial(on_store, "leaselib", old_source, sizes[:2])
-            if kind != "postgres":
-                measurements[kind, "huey"] = partial(on_store, "huey", PROJECT, sizes[:2])
-        results = medians(measurements, rounds)
+    measurements = {}
+    for kind, server in servers.items():
+        on_store = partial(measure, kind, server)
+        measurements[kind, "leaselib"] = partial(on_store, "leaselib", PROJECT, sizes)
+        if kind != "postgres":
+            measurements[kind, "huey"] = partial(on_store, "huey", PROJECT, sizes[:2])
+    results = medians(measurements, rounds)
     rows = []
     for (kind, library), figures in results.items():
         ours = results[kind, "leaselib"]

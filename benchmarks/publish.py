@@ -1,6 +1,6 @@
 """Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
 
-    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] [release] ...
+    python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] ...
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
 """
@@ -14,13 +14,13 @@ import re
 import sys
 import textwrap
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import bench_commit
 import bench_finished
 import bench_peers
-import bench_release
 import bench_requests
 import bench_rolling
 from bench_idle import idle_table
@@ -34,16 +34,10 @@ from harness.libraries import LIBRARIES
 
 HERE = Path(__file__).parent
 MIN_ROUNDS = 3
-HEADLINE = r"(?s)One process starts .*?shared\sstore\."
-ALL_PACKAGES = [*(each for name in bench_peers.PEERS for each in LIBRARIES[name].packages), *trials.PACKAGES]
-STANDALONE_PARTS = {
-    "rolling": ("procrastinate",),
-    "requests": bench_requests.PEERS,
-    "commit": bench_commit.PACKAGES,
-    "release": bench_commit.PACKAGES,
-    "finished": bench_finished.PACKAGES,
-}
-"""The parts that state their own load, with the other libraries that each needs."""
+MIN_THROUGHPUT_ROUNDS = 5
+HEADLINE = r"(?s)One process starts .*?\scores\."
+PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
+SETUP = "The setup was:"
 Servers = Mapping[str, str]
 
 
@@ -63,18 +57,21 @@ def write_section(name: str, text: str, page: Path = HERE / "README.md") -> None
 
 
 def headline(results: bench_peers.Results) -> str:
-    """Summarize the throughput on the stores that instances can share."""
-    rates, ratios = [], []
-    for kind in STORES.keys() - {"memory"}:
-        by_library = {name: figures["runs"] for (store, name), figures in results.items() if store == kind}
-        rates.append(by_library.pop("leaselib"))
-        ratios.append(rates[-1] / max(by_library.values()))
+    """Compare the throughput with that of the fastest other library, on each store that instances can share."""
+    comparisons = []
+    for kind in ("sqlite", "redis", "postgres"):
+        rates = {name: figures["runs"] for (store, name), figures in results.items() if store == kind}
+        own_rate = rates.pop("leaselib")
+        peer = max(rates, key=rates.__getitem__)
+        comparisons.append(
+            f"{number(own_rate / rates[peer])} times as fast as {LIBRARIES[peer].title} on {STORES[kind]}"
+        )
+    sqlite, redis, postgres = comparisons
     text = (
-        f"One process starts {round(min(rates), -2):,.0f} to {round(max(rates), -2):,.0f} short runs per second on "
-        f"{os.cpu_count()} CPU cores, {number(min(ratios))} to {number(max(ratios))} times as many as the fastest "
-        "other library [measured](benchmarks/README.md) on the same shared store."
+        f"One process starts short scheduled runs {sqlite}, {redis}, and {postgres}. Each is the fastest other library "
+        f"[measured](benchmarks/README.md#scheduled-jobs) on that store, with {os.cpu_count()} CPU cores."
     )
-    return textwrap.fill(text, 130)
+    return textwrap.fill(text, 130, break_on_hyphens=False)
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
@@ -95,56 +92,53 @@ def render_failover(results: Results) -> str:
 
 
 def scheduled(servers: Servers, options: argparse.Namespace) -> str:
-    results = bench_peers.compare_scheduled(servers, bench_peers.PEERS, options.rounds)
+    results = bench_peers.compare_scheduled(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
     (HERE / "peers.svg").write_text(bench_peers.scheduled_chart(results), "utf-8")
     replace(HERE.parent / "README.md", HEADLINE, headline(results))
     return bench_peers.scheduled_table(results)
 
 
+def one_offs(servers: Servers, options: argparse.Namespace) -> str:
+    results = bench_peers.compare_one_offs(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
+    return bench_peers.one_off_table(results)
+
+
 def requests(servers: Servers, options: argparse.Namespace) -> str:
-    servers = {kind: servers[kind] for kind in bench_requests.KINDS}
-    setup = describe_setup(servers, *bench_requests.PEERS)
-    return f"{bench_requests.requests_tables(servers, options.rounds)}\n\n{setup}"
+    return bench_requests.requests_tables({kind: servers[kind] for kind in bench_requests.KINDS}, options.rounds)
 
 
 def commit(servers: Servers, options: argparse.Namespace) -> str:
-    servers = {kind: servers[kind] for kind in bench_commit.KINDS}
-    setup = describe_setup(servers, *bench_commit.PACKAGES)
-    return f"{bench_commit.commit_table(servers, options.rounds)}\n\n{setup}"
+    return bench_commit.commit_table({kind: servers[kind] for kind in bench_commit.KINDS}, options.rounds)
 
 
-def release(servers: Servers, options: argparse.Namespace) -> str:
-    setup = describe_setup(servers, "django")
-    rounds = max(options.rounds, bench_release.ROUNDS)
-    return f"{bench_release.release_table(servers, bench_release.LOADS.values(), rounds)}\n\n{setup}"
+def instances(servers: Servers, options: argparse.Namespace) -> str:
+    return scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds)
 
 
-def finished(servers: Servers, options: argparse.Namespace) -> str:
-    setup = describe_setup(servers, *bench_finished.PACKAGES)
-    return f"{bench_finished.finished_table()}\n\n{setup}"
-
-
-def describe_setup(servers: Servers, *packages: str) -> str:
+def describe_setup(servers: Servers, requirements: Sequence[str]) -> str:
+    packages = dict.fromkeys(requirement.partition("<")[0] for requirement in requirements)
     load = f"The load average before the measurement was {os.getloadavg()[0]:.1f}; an idle machine has 0."
-    return textwrap.fill(f"The setup was: {versions(servers, *packages)}. {load}", 130)
+    return textwrap.fill(f"{SETUP} {versions(servers, *packages)}. {load}", 130, break_on_hyphens=False)
 
 
-PARTS: dict[str, Callable[[Servers, argparse.Namespace], str]] = {
-    "failover": failover,
-    "rolling": rolling,
-    "idle": lambda servers, options: idle_table(),
-    "scheduled": scheduled,
-    "one-offs": lambda servers, options: bench_peers.one_off_table(
-        bench_peers.compare_one_offs(servers, bench_peers.PEERS, options.rounds)
-    ),
-    "requests": requests,
-    "commit": commit,
-    "instances": lambda servers, options: scaling_table(
-        {kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds
-    ),
-    "storage": lambda servers, options: storage_table(),
-    "finished": finished,
-    "release": release,
+class Part(NamedTuple):
+    """A section of the page: the function that returns its tables, and the other libraries that it needs."""
+
+    measure: Callable[[Servers, argparse.Namespace], str]
+    packages: Sequence[str] = ()
+
+
+PARTS = {
+    "failover": Part(failover, trials.PACKAGES),
+    "rolling": Part(rolling, ["procrastinate"]),
+    "idle": Part(lambda servers, options: idle_table(), [*LIBRARIES["apscheduler"].packages, "huey"]),
+    "scheduled": Part(scheduled, PEER_PACKAGES),
+    "one-offs": Part(one_offs, ["huey", "procrastinate"]),
+    "requests": Part(requests, bench_requests.PEERS),
+    "commit": Part(commit, bench_commit.PACKAGES),
+    "instances": Part(instances),
+    "storage": Part(lambda servers, options: storage_table()),
+    "finished": Part(lambda servers, options: bench_finished.finished_table(), bench_finished.PACKAGES),
 }
 
 
@@ -164,19 +158,16 @@ def main() -> None:
         parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run bench_peers.py.")
     if options.render:
         results = trials.load(options.rounds, options.render, trials.all_cases())
-        write_section("failover", render_failover(results))
+        tables = f"(?s)(?<=<!-- begin failover -->).*?(?={SETUP})"  # The setup is still that of the journals.
+        replace(HERE / "README.md", tables, f"\n\n{render_failover(results)}\n\n")
         return
-    is_standalone = all(name in STANDALONE_PARTS for name in options.parts)
-    require_packages(
-        [package for name in options.parts for package in STANDALONE_PARTS[name]] if is_standalone else ALL_PACKAGES
-    )
+    require_packages(package for name in options.parts for package in PARTS[name].packages)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
-        if not is_standalone:
-            write_section("machine", describe_setup(servers, *bench_peers.PACKAGES, "dbos"))
         for name in options.parts:
             began = time.monotonic()
-            write_section(name, PARTS[name](servers, options))
+            setup = describe_setup(servers, PARTS[name].packages)
+            write_section(name, f"{PARTS[name].measure(servers, options)}\n\n{setup}")
             print(f"{name} took {time.monotonic() - began:.0f} s at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
 
 

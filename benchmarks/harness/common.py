@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
+from leaselib import __version__
 from leaselib._model.records import ClaimRequest
 
 if TYPE_CHECKING:
@@ -97,14 +98,16 @@ def claim(job: str, slot_ms: int, token: str) -> ClaimRequest:
 
 
 def medians(measurements: Mapping[Key, Callable[[], dict[str, float]]], rounds: int) -> dict[Key, dict[str, float]]:
-    """Take each measurement in turn, once per round, and return the median of each figure. Print the progress."""
+    """Take each measurement once per round, in alternating order, and return the medians. Print the progress."""
     found: dict[Key, list[dict[str, float]]] = {key: [] for key in measurements}
+    order = list(measurements.items())
     for current in range(1, rounds + 1):
-        for key, measure in measurements.items():
+        for key, measure in order:
             figures = measure()
             found[key].append(figures)
             shown = ", ".join(f"{name} {number(value)}" for name, value in figures.items())
             print(f"Round {current} of {rounds}, {key}: {shown}", file=sys.stderr)
+        order.reverse()
     return {
         key: {name: statistics.median(figures[name] for figures in parts) for name in parts[0]}
         for key, parts in found.items()
@@ -133,7 +136,7 @@ def markdown_table(heads: Sequence[str], rows: Sequence[Sequence[str]], text_col
 
 def versions(stores: Mapping[str, str], *packages: str) -> str:
     """Describe the machine, the servers (given as URLs by kind) and the installed packages."""
-    summary = [f"{os.cpu_count()} processors", f"Python {platform.python_version()}"]
+    summary = [f"leaselib {__version__}", f"{os.cpu_count()} processors", f"Python {platform.python_version()}"]
     if "sqlite" in stores:
         summary.append(f"SQLite {sqlite3.sqlite_version}")
     if "redis" in stores:
