@@ -5,6 +5,7 @@ from unittest import mock
 import pytest
 
 from leaselib import At, ConfigurationError, MemoryStore
+from leaselib._util.batching import batched_by_bytes
 from tests.support.transfer import export, load
 
 LATER = At("2100-01-01T00:00Z")
@@ -49,6 +50,11 @@ def test_small_jobs_share_requests_again_after_large_ones():
     large = list(invoices(TEXTS["plain"]))[:20]  # These need two batches.
     small = [(f"reminder:{number}", "mail", LATER) for number in range(20)]
     assert count_requests(small) < count_requests(large) == count_requests(large + small)
+
+
+def test_each_batch_counts_its_bytes_from_zero():
+    batches = batched_by_bytes(["aaa", "bb", "c", "d", "ee"], size=10, max_bytes=4, bytes_of=len)
+    assert list(batches) == [["aaa"], ["bb", "c", "d"], ["ee"]]
 
 
 def test_error_counts_the_large_jobs_that_have_been_put():
