@@ -18,7 +18,8 @@ NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempt
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
-WHY_AND_WHEN_TO_RESTART = " to end the hung calls, once you have fixed their cause."
+STOP_BEFORE_FIX = "If your fix could wake hung calls, stop all their instances first, or each call will do the work."
+WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {STOP_BEFORE_FIX}"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
 AFTER_RESTART = (
     "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
@@ -28,6 +29,11 @@ WHEN_TO_CANCEL = (
     "Cancel a run only if it must not start again: a repair leaves cancelled work out, so you can rerun it only by its "
     "slot."
 )
+
+
+def advise_store_check() -> str:
+    """Return what to do if an instance only seems to be missing. Instances are known only by what they write."""
+    return f"If an instance is running, the store may be full or read-only: {suggest_command('check')} tests that."
 
 
 def advise_repair(*jobs: str, handler: str | None = None, opening: str = "Fix the cause, then") -> str:
@@ -40,7 +46,7 @@ def advise_repair(*jobs: str, handler: str | None = None, opening: str = "Fix th
 def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
     """Return the steps that get the work of hung calls done."""
     names = ", ".join(sorted(set(instances)))
-    return f"Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
+    return f"{STOP_BEFORE_FIX} Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
 
 
 def advise_after_restart(*, names_command: bool = True) -> str:

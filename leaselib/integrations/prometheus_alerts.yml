@@ -110,7 +110,9 @@ groups:
           severity: critical
         annotations:
           summary: "No running instance has the handler {{ $labels.job_name }}"
-          description: "Its stored jobs are waiting. Start an instance that has the job or its handler."
+          description: >-
+            Its stored jobs are waiting. Start an instance that has the job or its handler. If an instance is running,
+            the store may be full or read-only: `leaselib check URL` tests that.
 
       - alert: LeaselibJobBlocked
         expr: group by (job, job_name) (leaselib_job_blocked == 1 or leaselib_handler_blocked_jobs > 0)

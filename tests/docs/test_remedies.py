@@ -14,6 +14,7 @@ from leaselib._notifications.alerts.texts import Incident, build_alert
 from leaselib.cli import run_command
 from leaselib.dashboard import dashboard
 from leaselib.events import Event
+from leaselib.stores import RunRefusedError
 from leaselib.stores.redis._errors import how_to_free_memory
 from leaselib.testing import Simulation
 from tests.docs import pages
@@ -104,7 +105,7 @@ def simulation(site):
             [remedies.NO_ATTEMPT_LEFT, remedies.RESTART_BEFORE_RERUN, remedies.advise_repair()],
         ),
         ("LeaselibBacklogGrowing", [remedies.BACKLOG]),
-        ("LeaselibHandlerMissing", [remedies.NO_INSTANCE]),
+        ("LeaselibHandlerMissing", [remedies.NO_INSTANCE, remedies.advise_store_check()]),
         ("LeaselibJobBlocked", [remedies.STUCK_RUN, remedies.advise_after_restart()]),
     ],
 )
@@ -296,6 +297,42 @@ def test_advice_after_a_loss_of_data_repeats_no_mail(site, simulation):
         emptied.put_jobs((f"report:{time:%H}", "report", At(time)) for time in times)
         afterwards.advance(hours=1)
     assert site.done == [START + HOUR, START + 2 * HOUR]
+
+
+@pytest.mark.parametrize("command", ["status", "handlers"])
+def test_command_that_finds_no_instance_points_to_the_check_of_the_store(site, simulation, command):
+    site.add_report("put_job")
+    simulation.advance(minutes=1)
+    assert "leaselib check" not in site.command(command)
+    simulation.kill()  # A reader of the store cannot tell this from an instance whose reports are refused.
+    simulation.advance(minutes=2)
+    assert "full or read-only: `leaselib check" in site.command(command)
+
+
+def test_run_that_finds_no_instance_points_to_the_check_of_the_store(site, simulation):
+    site.scheduler.put_job("mail:1", "mail", At(START + HOUR))
+    with pytest.raises(RunRefusedError, match="If it is running, use `leaselib check"):
+        site.scheduler.store.run_now("mail:1")
+
+
+@pytest.mark.parametrize("selection", ["--handler report", "--prefix report:", "report:1"])
+def test_status_of_some_jobs_says_that_its_repair_covers_all(site, simulation, selection):
+    site.add_report("put_job")
+    site.add_report("code")
+    assert "all jobs" not in site.command(f"status {selection}")
+    site.fault = lambda ctx: 1 / 0
+    simulation.advance(minutes=61)
+    site.fault = None
+    status = site.command(f"status {selection}")
+    assert "acts on all jobs of all handlers" in status
+    site.run_commands(status)
+    assert site.done == [START + HOUR, START + HOUR]
+
+
+def test_advice_on_hung_calls_says_when_to_stop_them_before_it_asks_for_the_fix():
+    advice = remedies.advise_restart(["a", "b"])
+    assert advice.index("stop all their instances first") < advice.index("Fix the cause")
+    assert "stop all those instances first" in section("hung-calls.md", "Recovering from a hang")
 
 
 def test_import_that_leaves_a_job_out_needs_no_second_import(site, simulation, tmp_path, capsys):

@@ -37,7 +37,8 @@ class StartingAction(Action):
             self._check_known(job)
             handler = self._read(job).facts.handler
             missing = f"job {job!r}" if handler is None else f"the handler {handler!r} of job {job!r}"
-            raise refusal("no-instance", f"No running instance has {missing}. Start the application that defines it.")
+            advice = "Start the application that defines it. If it is running, use `leaselib check` to test the store."
+            raise refusal("no-instance", f"No running instance has {missing}. {advice}")
         state, holders = found
         now_ms = self._now_ms()
         check_not_running(state, _allows_overlap(state, holders, self._store._local_jobs.get(job)), now_ms)

@@ -18,6 +18,7 @@ from datetime import datetime
 
 from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
 from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.remedies import advise_store_check
 from leaselib._monitoring.waiting_tries import WaitingTries, find_waiting_tries
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration
@@ -49,7 +50,8 @@ def run(args: argparse.Namespace) -> ExitCode:
         print_text("No handlers found.")
     else:
         print_lines(format_table(COLUMNS, [_row(summary, tries.get(summary.name), now) for summary in summaries]))
-        print_text(f"Online: {describe_workers(listing.fleet.running, threads)}.")
+        advice = "" if listing.fleet.running else f" {advise_store_check()}"
+        print_text(f"Online: {describe_workers(listing.fleet.running, threads)}.{advice}")
     return ExitCode.SUCCESS
 
 

@@ -70,6 +70,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "online": describe_workers(fleet.running, snapshot.threads),
         "jobs": _format_job_counts(snapshot, fleet),
     }
+    if snapshot.counts["all"].value and not fleet.running:
+        fields["online"] += f". {remedies.advise_store_check()}"
     if instances := instances_to_restart(fleet):
         fields["restart"] = f"needed to end the hung calls. {remedies.advise_restart(instances, names_command=False)}"
     elif snapshot.counts["blocked"].value:
@@ -87,6 +89,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         if snapshot.lost_slots_need_rerun:
             advice = f", then use {suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
         fields["lost"] = f"{slots} that nobody ran; see {suggest_command('status --lost')}{advice}"
+    if snapshot.survey is None and ("failed" in fields or "lost" in fields):  # The table may show only some jobs.
+        fields["note"] = "A command above that names no job acts on all jobs of all handlers, whatever is listed below."
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
     lines = []
