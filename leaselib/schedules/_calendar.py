@@ -175,6 +175,8 @@ def _weekday_advice(value: object) -> str:
 
 def _number_advice(name: str) -> str:
     first, last = FIELDS[name].minimum, FIELDS[name].maximum
+    if name == "week":  # A step would give an uneven gap after week 53.
+        return f"Use values from {first} to {last}, such as 1 or a range '1-5'. For a fortnight, use every(weeks=2)."
     advice = f"Use values from {first} to {last}, such as {first}, a range '{first}-{first + 4}' or a step '*/2'."
     if name == "day":
         advice += " You can also use 'last'. A day such as '2nd fri' cannot be combined with dates or with weekday."

@@ -29,6 +29,7 @@ UNEVEN = {
     "earlier weekday": (Cron("0 9 * * fri"), Cron("0 9 * * mon"), NOON, "leaves the week of 2030-03-11"),
     "later weekday": (Cron("0 9 * * mon"), Cron("0 9 * * fri"), NOON, "gives the week of 2030-03-11"),
     "end of the month": (Cron("0 1 1 * *"), Cron("0 23 L * *"), NOON, "gives the month 2030-03"),
+    "start of the month": (Cron("0 23 L * *"), Cron("0 1 1 * *"), NOON, "leaves the month 2030-03"),
     "earlier date": (Cron("0 9 20 * *"), Cron("0 9 5 * *"), NOON, "leaves the month 2030-03"),
     "later date": (Cron("0 9 5 * *"), Cron("0 9 20 * *"), NOON, "gives the month 2030-03"),
     "short day": (Cron(hour=14, tz=PARIS), Cron(hour=2, tz=PARIS), "2030-03-31T10:00Z", "leaves the day 2030-03-31"),
@@ -53,6 +54,7 @@ EVEN = {
     "six hours later in the night": (Cron(hour=22), Cron(hour=4), NOON),
     "later in a short night": (Cron(hour=23, tz=PARIS), Cron(hour=1, tz=PARIS), "2030-03-31T10:00Z"),
     "later in a weekly night": (Cron("0 23 * * sun"), Cron("0 1 * * mon"), NOON),
+    "later month": (Cron("0 9 13 3 *"), Cron("0 9 13 4 *"), NOON),
     "to a one-off": (AT_10, At("2030-03-13T14:00Z"), NOON),
 }
 
