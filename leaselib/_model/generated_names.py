@@ -60,7 +60,7 @@ def was_enqueued(state: JobState) -> bool:
 
 
 def has_checksum(name: str) -> bool:
-    """Return whether a name is certainly from `enqueue`, and not a user's own name with a hash or a UUID."""
+    """Return whether a name is certainly from `enqueue`. A user's own names and those from 1.1 have no checksum."""
     return name == _with_checksum(name[:-_CHECKSUM_DIGITS])
 
 

@@ -15,7 +15,7 @@ _TRACEBACK_MODULES = ("_colorize", "_suggestions", "ast", "tokenize", "unicodeda
 
 @once
 def load_traceback_modules() -> None:
-    """Import what `traceback` would import at the first failure, so that no fork finds a worker thread doing that."""
+    """Import what `traceback` would import at the first failure, so that no fork finds a pool thread doing that."""
     for name in _TRACEBACK_MODULES:
         with suppress(ImportError):  # Not every version of Python has all of them.
             import_module(name)

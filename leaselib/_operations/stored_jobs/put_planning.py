@@ -1,4 +1,11 @@
-"""Decide how a stored job's record changes when the job is put or deleted. These functions do no I/O."""
+"""Decide how a stored job's record changes when the job is put or deleted. These functions do no I/O.
+
+Suppose that `put_job` moves a reminder from 09:00 to 10:00. That call is a *put*. The job's *record* is its metadata in
+the store, which holds its *definition*: the handler, schedule, arguments and options. The put's `Change` writes the new
+definition, a new random *version* of it, and 10:00 as the *due* time, which is the next slot to start. It also names
+the values that it *expects*, so the store refuses it if a run or another put has changed them. `JobMetadata` explains
+each key. A *try* is one run of a one-off, and a *later try* is one that `ctx.retry_later()` has asked for.
+"""
 
 from __future__ import annotations
 
