@@ -115,7 +115,7 @@ def to_datetime(what: str, value: object, now: datetime, *, upcoming: bool = Tru
     if not isinstance(value, datetime) or value.utcoffset() is None or value.year >= date.max.year:
         raise ConfigurationError(
             f"{what} must be an aware datetime before the year {date.max.year}, a timedelta, or text such as "
-            f"'2h' or 'YYYY-MM-DD 08:00Z', got {short_repr(value)}."
+            f"'2h' or 'tomorrow 08:00Z', got {short_repr(value)}."
         )
     return value
 

@@ -73,7 +73,7 @@ def read_instant(what: str, value: object, zone: tzinfo | None) -> GivenTime:
         instant = instant.replace(tzinfo=zone)
     if instant is None or not MIN_MS <= to_ms(instant) < END_MS:
         raise ConfigurationError(
-            f"{what} must be a datetime or ISO 8601 text such as 'YYYY-MM-DDT09:00:00Z', before the year 9999, "
+            f"{what} must be a datetime or ISO 8601 text such as '2026-01-31T09:00:00Z', before the year 9999, "
             f"got {short_repr(value)}.{cause}"
         )
     is_date = is_date_only(value) if isinstance(value, str) else not isinstance(value, datetime)
