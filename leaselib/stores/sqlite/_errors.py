@@ -42,8 +42,8 @@ _PATH_ADVICE = (
 _DAMAGE_ADVICE = (
     "The file was not modified. Check that the path is correct. If the file is damaged, stop all programs that use it "
     "and run PRAGMA integrity_check. Then restore it from a backup, or move it away with its -wal and -shm files. "
-    "A backup can repeat the jobs that have run since. A new file has no stored jobs, and jobs in code can repeat "
-    "their latest slot unless you start with catch_up=0."
+    "A backup can repeat the jobs that have run since, so follow 'Backup and restore' in the manual. A new file has "
+    "no stored jobs, and jobs in code can repeat their latest slot unless you start with catch_up=0."
 )
 
 

@@ -2,9 +2,13 @@
 
 import pytest
 
+from leaselib import Every
+from leaselib._config.options import job_options
+from leaselib._core import InstanceState, WorkerCapacity
 from leaselib._core.claims.sender import PREDATES_RESET
+from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import LEASE_MS, SLOT_MS
-from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_response, spec
 
 
 def test_slot_from_before_a_reset_is_not_claimed():
@@ -91,3 +95,20 @@ def test_reset_time_follows_a_clock_that_is_set_back():
 def test_response_without_an_epoch_is_no_reset():
     health = World().instance().coordinator.health
     assert [health.detect_reset(epoch, None, 1_000_000) for epoch in ("900000-aa", "", "900000-aa")] == [False] * 3
+
+
+def test_message_warns_that_a_restart_repeats_the_latest_slot():
+    slot_ms = START_MS + 10_000
+    job = JobSpec("job", Every(hours=1, start=from_ms(slot_ms)), job_options({}))
+    world = World()
+    old = world.instance(job, name="old", workers=InstanceState("old", WorkerCapacity(4)))
+    world.advance(20_000)
+    world.reset_store()
+    world.advance(60_000)
+    old.kill()
+    new = world.instance(job, name="new")
+    world.advance(10_000)
+
+    assert [event.slot_ms for event in old.events("start") + new.events("start")] == [slot_ms, slot_ms]
+    (reset,) = old.events("store_error")
+    assert "A restart within catch_up can repeat a job's latest slot." in reset.error
