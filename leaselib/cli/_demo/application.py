@@ -27,6 +27,8 @@ def run_instance(folder: str, report_due_ms: str, runner: str) -> None:
         # One unbuffered write survives SIGKILL and does not interleave with other instances' lines.
         os.write(sys.stdout.fileno(), f"{runner} {text}\n".encode())
 
+    for name in ("LEASELIB_DISABLED", "LEASELIB_ATTEMPT"):  # In the user's shell, either would keep the demo idle.
+        os.environ.pop(name, None)
     store = SQLiteStore(Path(folder, DATABASE_NAME))
     scheduler = Scheduler(store, runner=runner, lease=LEASE_S, heartbeat=HEARTBEAT_S, catch_up=0, stop_timeout=5)
 

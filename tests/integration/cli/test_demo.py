@@ -57,7 +57,7 @@ class RunningDemo:
 
 @pytest.fixture
 def demo(tmp_path):
-    environment = terminal_environment(TMPDIR=str(tmp_path))
+    environment = terminal_environment(TMPDIR=str(tmp_path), LEASELIB_DISABLED="1")  # The demo must ignore it.
     process = subprocess.Popen(
         [*DEMO, "--json"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment
     )
