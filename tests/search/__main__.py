@@ -8,6 +8,8 @@ import contextlib
 import importlib
 import sys
 
+from tests.support import shell_variables
+
 SUITES = ("deploys", "random_operations", "seeded_core", "stress", "workdays")
 
 
@@ -31,4 +33,5 @@ def main():
 
 
 if __name__ == "__main__":
+    shell_variables.clear()
     sys.exit(main())
