@@ -35,7 +35,7 @@ from harness.libraries import LIBRARIES
 HERE = Path(__file__).parent
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
-HEADLINE = r"(?s)One process starts .*?\scores\."
+HEADLINE = r"(?s)One process starts .*?(?=\nleaselib is slower)"
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
 SETUP = "The setup was:"
 Servers = Mapping[str, str]

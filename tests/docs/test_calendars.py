@@ -23,7 +23,7 @@ def test_step_in_weeks_has_the_stated_gap(week):
 
 
 def test_step_in_months_does_not_continue_into_the_next_year():
-    assert days_between_next_slots(Cron(month="10/3")) == 366
+    assert days_between_next_slots(Cron(month="10/3")) == 366  # The year includes a leap day.
 
 
 def test_error_for_a_bad_week_suggests_an_interval_instead_of_a_step():

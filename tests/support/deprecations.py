@@ -1,4 +1,4 @@
-"""Decide which warnings fail a test. A deprecation by Python or another package fails only CI, and all others always.
+"""Decide which warnings fail a test: all of them in CI, and elsewhere all but third-party deprecations.
 
 `filterwarnings` in pyproject.toml lets every deprecation pass. This module makes errors of those that must not.
 It imports only the standard library, because it also runs on other interpreters and beside earlier releases.

@@ -90,7 +90,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
             advice = f", then use {suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
         fields["lost"] = f"{slots} that nobody ran; see {suggest_command('status --lost')}{advice}"
     if snapshot.survey is None and ("failed" in fields or "lost" in fields):  # The table may show only some jobs.
-        fields["note"] = "A command above that names no job acts on all jobs of all handlers, whatever is listed below."
+        fields["note"] = "Unless it names a job, a command above acts on all jobs of all handlers, listed or not."
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
     lines = []

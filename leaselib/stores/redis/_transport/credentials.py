@@ -24,7 +24,7 @@ class Credentials:
             raise provider_error(f"it did not return within {deadline.seconds:.3g} s")
         if (error := call.error) is not None:
             raise provider_error(f"it raised {describe_failure(error)}") from error
-        match call.result:
+        match call.result:  # Bind no name to the password, because error reports show variables.
             case [str() | bytes()]:
                 return UsernamePasswordCredentialProvider(None, call.result[0])
             case [str() | bytes() | None, str() | bytes()]:
