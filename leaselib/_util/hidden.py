@@ -22,8 +22,8 @@ def hide(value: T) -> T:
 
     Strings that are derived from the result, as by `str()` or `strip()`, are visible again.
     """
-    # An enum member's own `__str__` would return its name.
-    return cast("T", _Hidden(str.__str__(value))) if isinstance(value, str) else value
+    # A slice gives the text of an enum member, whose `str()` is its name, and of a lazy proxy such as Django's.
+    return cast("T", _Hidden(value[:])) if isinstance(value, str) else value
 
 
 def hide_passwords(parameters: Mapping[str, T]) -> dict[str, T]:

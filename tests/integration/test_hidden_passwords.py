@@ -11,7 +11,9 @@ from unittest import mock
 
 import pytest
 import redis
+from django.utils.functional import SimpleLazyObject
 from flask import Flask
+from werkzeug.local import LocalProxy
 
 from leaselib import CommandError, PostgresStore, RedisStore, Scheduler, StoreError, open_store
 from leaselib.cli import main
@@ -207,3 +209,11 @@ def test_sentry_events_of_a_django_worker(tmp_path):
     assert SECRET not in events
     assert "'default_url': '<hidden>'" in events
     assert "'password': '<hidden>'" in events
+
+
+@pytest.mark.parametrize("proxy", [SimpleLazyObject, LocalProxy])
+def test_url_may_be_a_lazy_string(proxy):
+    app = Flask("shop")
+    app.config["LEASELIB_URL"] = proxy(lambda: "memory://?namespace=lazy")
+    Jobs().init_app(app, start=False)
+    assert app.extensions["leaselib"].store.namespace == "lazy"
