@@ -151,7 +151,7 @@ DECORATOR_MISTAKES = {
     "on_problem()": "without parentheses",
     "on()": "on('failed')",
     "on": "Choose from: start",
-    "at()": "at('2030",
+    "at()": "at('YYYY-MM-DD",
     "at": "such as '2026",
     "every()": "every(300)",
     "every": "every(300)",
