@@ -3,6 +3,7 @@
 import io
 import itertools
 import json
+import re
 import sqlite3
 from contextlib import closing, contextmanager
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from leaselib import (
     SQLiteStore,
 )
 from leaselib._util.clock import SystemClock, from_ms
+from leaselib.cli._output import display_width
 from leaselib.cli._parser import parse_arguments
 from leaselib.cli._rendering.changes import snapshot_changes
 from leaselib.cli._store import read_selection
@@ -132,3 +134,9 @@ class SampleDatabase:
         self._snapshot = read_selection(self.store, parse_arguments(["watch"], self.url))
         lines = snapshot_changes(self.store, previous or self._snapshot, self._snapshot, 5)
         return [line.rpartition("  ")[2] for line in lines]
+
+
+def lines_wider_than(width, lines):
+    """Return the lines that should have been wrapped. A suggested command stays whole, so that it can be pasted."""
+    too_wide = [line for line in lines if display_width(line) > width]
+    return [line for line in too_wide if not re.fullmatch(r" *`(\S+ -m )?leaselib [^`]*`\S?", line)]

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.terminal import LEASELIB, TIMEOUT_S, TerminalProcess, terminal_environment
+from tests.support.cli import lines_wider_than
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 CYAN = "\x1b[36m"
@@ -87,7 +88,7 @@ def test_status_is_colored_and_fits_narrow_terminal(db):
     with TerminalProcess(*LEASELIB, "status", db.url, columns=40) as terminal:
         assert terminal.wait_exit() == 0
     assert f"{CYAN}running" in terminal.raw
-    assert max(map(len, terminal.text.splitlines())) <= 40
+    assert lines_wider_than(40, terminal.text.splitlines()) == []
 
 
 def test_watch_exits_quietly_on_broken_pipe(db):

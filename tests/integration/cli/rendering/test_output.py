@@ -1,7 +1,6 @@
 """Output escapes stored text, hides tokens and fits the terminal."""
 
 import json
-import re
 import sys
 from unittest import mock
 
@@ -13,7 +12,7 @@ from leaselib._util.formatting import escape
 from leaselib.cli import _output
 from leaselib.cli._output import display_width
 from leaselib.cli._rendering.table import Row, format_table
-from tests.support.cli import AWKWARD_NAMES, HOSTILE_TEXT, assert_no_control_characters
+from tests.support.cli import AWKWARD_NAMES, HOSTILE_TEXT, assert_no_control_characters, lines_wider_than
 
 
 def test_stored_control_characters_are_escaped(cli, db):
@@ -49,7 +48,7 @@ def test_names_are_complete_in_pipes_and_aligned_on_terminals(cli, db, width, se
     assert all(escape(name) in piped for name in AWKWARD_NAMES)
     set_terminal_width(width)
     lines = cli("status", db.url).out.splitlines()
-    assert max(map(display_width, lines)) <= width
+    assert lines_wider_than(width, lines) == []
     titles, *rows = lines[lines.index("") + 1 :]
     assert len(rows) == len(AWKWARD_NAMES)
     if width >= 80:
@@ -72,8 +71,12 @@ def test_conditions_and_audit_log_fit_terminal(cli, db, width, set_terminal_widt
         db.store.pause(name, actor=name, reason=HOSTILE_TEXT * 10)
     set_terminal_width(width)
     for command in ("status", "instances", "audit"):
-        too_wide = [line for line in cli(command, db.url).out.splitlines() if display_width(line) > width]
-        assert all(re.fullmatch(r" *`leaselib [^`]*`\S?", line) for line in too_wide)  # Commands must stay whole.
+        assert lines_wider_than(width, cli(command, db.url).out.splitlines()) == []
+
+
+def test_only_a_command_on_its_own_line_may_exceed_the_terminal():
+    wrappable = ["Use `leaselib check URL`.", "`leaselib check URL` tests that.", "An ordinary sentence."]
+    assert lines_wider_than(10, ["  `leaselib check URL`.", *wrappable]) == wrappable
 
 
 def test_details_wrap_below_their_row(set_terminal_width):
