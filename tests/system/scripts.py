@@ -60,7 +60,9 @@ class Outcome(NamedTuple):
 def other_pythons():
     """Return the paths of the other supported interpreters on PATH or in pyenv, by version."""
     pyenv = Path(os.environ.get("PYENV_ROOT") or "~/.pyenv").expanduser()
-    folders = [*map(Path, os.get_exec_path()), *sorted(pyenv.glob("versions/*/bin"))]
+    folders = list(map(Path, os.get_exec_path()))
+    if os.access(pyenv, os.X_OK):  # After `su`, the variable can name another user's folder.
+        folders += sorted(pyenv.glob("versions/*/bin"))
     found = {}
     for folder in folders:
         if folder.name == "shims":  # A version manager's shim fails unless its version is activated.
