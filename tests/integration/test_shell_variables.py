@@ -43,10 +43,14 @@ def cleared(monkeypatch):
 
 
 def test_only_the_listed_variables_stay(cleared):
-    kept = dict.fromkeys(["LEASELIB_TEST_REDIS_URL", "PATH", "LD_PRELOAD", "PYTHON_GIL", "WINEPREFIX"], "value")
+    kept = dict.fromkeys(["LEASELIB_TEST_REDIS_URL", "HOME", "LD_PRELOAD", "PYTHON_GIL", "WINEPREFIX"], "value")
     environment = cleared(SHELL | kept)
     assert kept.items() <= environment.items()
     assert not SHELL.keys() & environment.keys()
+
+
+def test_path_keeps_the_folders_that_can_be_searched(cleared, tmp_path):
+    assert cleared({"PATH": f"/nonexistent{os.pathsep}{tmp_path}"})["PATH"] == str(tmp_path)
 
 
 def test_child_process_keeps_what_its_test_has_set(cleared):

@@ -48,3 +48,5 @@ def clear() -> None:
         os.environ["LANG"] = "C.UTF-8"
     if os.name == "posix":
         time.tzset()  # The C library has already read TZ.
+        # After `su`, PATH can name another user's folders. A missing program would then raise PermissionError.
+        os.environ["PATH"] = os.pathsep.join(folder for folder in os.get_exec_path() if os.access(folder, os.X_OK))
