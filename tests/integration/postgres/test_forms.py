@@ -24,18 +24,33 @@ HOLD_INSERTS = (
 WAITING = "SELECT count(*) FROM pg_locks WHERE NOT granted"
 
 
+def grant_store(server, role):
+    server.sql(
+        f"GRANT USAGE ON SCHEMA leaselib TO {role}",
+        f"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leaselib TO {role}",
+        f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leaselib TO {role}",
+    )
+
+
+def result_of(response):
+    return response.headers["Location"].rpartition("=")[2]
+
+
+@pytest.fixture
+def revoked_locks(server):
+    server.sql("REVOKE EXECUTE ON FUNCTION pg_advisory_xact_lock(bigint) FROM PUBLIC")
+    yield
+    server.sql("GRANT EXECUTE ON FUNCTION pg_advisory_xact_lock(bigint) TO PUBLIC")
+
+
 @pytest.fixture(params=["direct", "pgbouncer", "restricted role"])
 def url(request, server, store, role):
     with ExitStack() as stack:
         if request.param == "pgbouncer":
             yield stack.enter_context(pgbouncer(server, pool=2)).url()
         elif request.param == "restricted role":
-            server.sql(
-                f"GRANT USAGE ON SCHEMA leaselib TO {role}",
-                f"GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leaselib TO {role}",
-                f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leaselib TO {role}",
-                f"ALTER ROLE {role} SET default_transaction_isolation = serializable",
-            )
+            grant_store(server, role)
+            server.sql(f"ALTER ROLE {role} SET default_transaction_isolation = serializable")
             yield server.url(role)
         else:
             yield server.url()
@@ -52,6 +67,17 @@ def test_simultaneous_submissions_act_once(server, admin, store, url, make_store
         submissions = [pool.submit(fetch, app, "/act", form) for app in apps]
         until(lambda: server.sql(WAITING) == [(2,)], "both submissions to wait")
 
-    results = [submission.result().headers["Location"].rpartition("=")[2] for submission in submissions]
+    results = [result_of(submission.result()) for submission in submissions]
     assert sorted(results) == ["pause", "repeated"]
     assert server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == [(0,)]
+
+
+@pytest.mark.usefixtures("revoked_locks")
+def test_form_acts_once_without_advisory_locks(server, store, role, make_store):
+    store.put_job("sync", "sync", Every(3600))
+    grant_store(server, role)
+    app = dashboard(make_store(server.url(role)), authorize=allow_all)
+    form = hidden_fields(fetch(app, "/job?name=sync").body, "pause")
+
+    assert result_of(fetch(app, "/act", form)) == "pause"
+    assert result_of(fetch(app, "/act", form)) == "repeated"
