@@ -32,6 +32,8 @@ from failover.results import Results, fault_tables, rolling_table
 from harness.common import STORES, number, require_packages, store_url, versions
 from harness.libraries import LIBRARIES
 
+import leaselib
+
 HERE = Path(__file__).parent
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
@@ -69,7 +71,8 @@ def headline(results: bench_peers.Results) -> str:
     sqlite, redis, postgres = comparisons
     text = (
         f"One process starts short scheduled runs {sqlite}, {redis}, and {postgres}. Each is the fastest other library "
-        f"[measured](benchmarks/README.md#scheduled-jobs) on that store, with {os.cpu_count()} CPU cores."
+        f"[measured](benchmarks/README.md#scheduled-jobs) on that store, "
+        f"with leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
     )
     return textwrap.fill(text, 130, break_on_hyphens=False)
 
