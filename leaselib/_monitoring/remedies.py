@@ -18,7 +18,10 @@ NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempt
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
-STOP_BEFORE_FIX = "If your fix could wake hung calls, stop all their instances first, or each call will do the work."
+STOP_BEFORE_FIX = (
+    "If your fix could wake hung calls, each will do the work. To prevent that, stop all their instances first, and "
+    "end their waiting queries or requests on the server too. If you cannot end those, let the calls return instead."
+)
 WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {STOP_BEFORE_FIX}"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
 AFTER_RESTART = (
