@@ -19,8 +19,8 @@ RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
 STOP_BEFORE_FIX = (
-    "If your fix could wake hung calls, each will do the work. To prevent that, stop all their instances first, and "
-    "end their waiting queries or requests on the server too. If you cannot end those, let the calls return instead."
+    "If your fix could wake several calls of one run, stop all their instances first, and end their queries or "
+    "requests on the server. If it wakes only one, or you cannot end those, let the calls return before you restart."
 )
 WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {STOP_BEFORE_FIX}"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
