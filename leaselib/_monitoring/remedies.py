@@ -18,11 +18,11 @@ NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempt
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
-STOP_BEFORE_FIX = (
-    "If your fix could wake several calls of one run, stop all their instances first, and end their queries or "
-    "requests on the server. If it wakes only one, or you cannot end those, let the calls return before you restart."
+BEFORE_THE_FIX = (
+    "Each hung call that your fix wakes will do the work, so first check under 'Recovering from a hang' in the manual "
+    "whether to stop their instances."
 )
-WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {STOP_BEFORE_FIX}"
+WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {BEFORE_THE_FIX}"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
 AFTER_RESTART = (
     "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
@@ -49,7 +49,7 @@ def advise_repair(*jobs: str, handler: str | None = None, opening: str = "Fix th
 def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
     """Return the steps that get the work of hung calls done."""
     names = ", ".join(sorted(set(instances)))
-    return f"{STOP_BEFORE_FIX} Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
+    return f"{BEFORE_THE_FIX} Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
 
 
 def advise_after_restart(*, names_command: bool = True) -> str:

@@ -329,9 +329,9 @@ def test_status_of_some_jobs_says_that_its_repair_covers_all(site, simulation, s
     assert site.done == [START + HOUR, START + HOUR]
 
 
-def test_advice_on_hung_calls_says_when_to_stop_them_before_it_asks_for_the_fix():
+def test_advice_on_hung_calls_leads_to_the_manuals_steps_before_it_asks_for_the_fix():
     advice = remedies.advise_restart(["a", "b"])
-    assert advice.index("stop all their instances first") < advice.index("Fix the cause")
+    assert advice.index("'Recovering from a hang'") < advice.index("Fix the cause")
     assert "stop all those instances first" in section("hung-calls.md", "Recovering from a hang")
 
 
