@@ -19,8 +19,8 @@ RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )
 BEFORE_THE_FIX = (
-    "Each hung call that your fix wakes will do the work, so first check under 'Recovering from a hang' in the manual "
-    "whether to stop their instances."
+    "If your fix could wake several calls of one run, each will do the work, so you may need to stop their instances "
+    "first. Read 'Recovering from a hang' in the manual before you do."
 )
 WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {BEFORE_THE_FIX}"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
