@@ -1,6 +1,7 @@
 """The invariants hold in seeded clusters, and a seed repeats its history."""
 
 import itertools
+import math
 import re
 import shlex
 import sys
@@ -19,7 +20,7 @@ from tests.search.seeded_core import pairs, runner, split_brain
 from tests.search.seeded_core.branches import BRANCHES
 from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.generator import MIN_SLOTS, make_plan
-from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SLOW_SPELLS, SPLIT, Fault
+from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
 from tests.search.seeded_core.slow_store import SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS
 from tests.search.seeded_core.store import RecordingStore
 from tests.search.seeded_core.timeline import format_timeline
@@ -231,12 +232,18 @@ def test_slot_may_not_wait_for_a_late_run_that_has_ended(invariant, monkeypatch)
     assert invariant in [violation.id for violation in check_plan(plan)[1]]
 
 
-@pytest.mark.release
-def test_slot_behind_a_long_late_run_may_be_skipped_as_busy_although_a_worker_is_free():
-    cluster, violations = check_plan(make_plan(505).without(SLOW_SPELLS))
-    assert violations == []
-    skips = [(event.job, event.slot_ms, event.reason) for _, _, event in cluster.events() if event.name == "skip"]
-    assert ("job-2", START_MS + 110_000, "busy") in skips
+def test_slot_behind_a_long_late_run_may_be_skipped_as_busy_although_a_worker_is_free(monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=3_000, min_duration_ms=8_000, max_duration_ms=8_000)
+    job = replace(job, options=job.options | {"catch_up": 0})
+    thaw_ms = 5_999  # The run of the slot at 3,000 then starts just after the next slot has become due.
+    freezes = tuple(Fault("freeze", 2_500, host.name, thaw_ms - 2_500) for host in plan.hosts)
+    plan = replace(plan, jobs=(job,), faults=freezes, faults_end_ms=thaw_ms, settled_ms=thaw_ms, end_ms=24_000)
+    assert check_plan(plan)[1] == []
+
+    monkeypatch.setattr("tests.search.seeded_core.checks._late_run_start_ms", lambda *_: math.inf)
+    complaint = f"slot {START_MS + 6_000} of {job.name} as busy, but could have claimed it"
+    assert any(complaint in violation.text for violation in check_plan(plan)[1])
 
 
 def test_slot_behind_a_punctual_run_may_not_be_skipped_as_busy(monkeypatch):

@@ -101,7 +101,10 @@ edit(
     "_core.planner:held_until_ms",
     "return min(",
     "return SHORT_RUN_MS + min(",
-    SeededCore("L8", seeds=[720]),
+    FailingTest(
+        "search/seeded_core/test_invariants.py"
+        "::test_slot_behind_a_long_late_run_may_be_skipped_as_busy_although_a_worker_is_free"
+    ),
 )
 edit(
     "slots_of_a_lapse_are_planned_as_overlaps",
