@@ -30,6 +30,7 @@ class Reminder:
         self.was_sent = any(one.time_ms == time_ms for one in day.entries("sent", job))
         edits = day.entries("edit", job)
         self.ended_by = [edit for edit in edits if edit.time_ms is None or edit.time_ms > time_ms]
+        self.put_ms = min(edit.at_ms for edit in edits if edit.time_ms == time_ms)
         self.failure_alerts = [alert for alert in day.entries("alert") if " failed" in alert.subject]
         self.cancellations = day.entries("cancel", job)
         self.dismissals = day.entries("dismissal", job)
@@ -46,7 +47,9 @@ class Reminder:
                 yield f"was tried too early at {following.slot_ms}"
             if any(f"<{self.job} {run.slot_ms}>" in alert.error for alert in self.failure_alerts):
                 yield f"sent an alert about {run.slot_ms}, although another try followed"
-        for call in (*self.ended_by, *(one for one in self.cancellations + self.dismissals if one.result)):
+        # A client repeats a put whose response was lost, which undoes another client's edit in between.
+        later_edits = [edit for edit in self.ended_by if edit.at_ms >= self.put_ms]
+        for call in (*later_edits, *(one for one in self.cancellations + self.dismissals if one.result)):
             if any(self._start_ms(run) > call.at_ms for run in self.tries):
                 yield f"was tried after the {call.kind} at {call.at_ms}"
 
