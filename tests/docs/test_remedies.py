@@ -168,7 +168,8 @@ def test_advice_on_a_blocked_job_gets_the_stuck_slot_done_once(site, simulation,
     simulation.start()
     simulation.advance(minutes=1)
     # A view of the current state names the repair's command only once there is something to repair.
-    site.run_commands(site.command("status") if source in ("status", "job page") else advice[0])
+    steps = site.command("status") if source in ("status", "job page") else advice[0]
+    site.run_commands(steps.replace("JOB", job))
     assert site.done.count(START + HOUR) == 1
 
 
