@@ -187,8 +187,8 @@ def test_process_that_becomes_a_master_leaves_its_jobs_to_a_worker_with_its_own_
 
         def print_successor():
             end_delays()
-            until(lambda: live_runners() and "web" not in live_runners())
-            print(*live_runners())
+            until(lambda: "web" not in live_runners())
+            print(*until(live_runners))  # The worker's first report can follow the master's last one.
 
         load_application()
         until(lambda: live_runners() == ["web"])
