@@ -50,8 +50,8 @@ class PostgresConfig:
     Attributes:
         display_url: The URL without its password and parameters, for use in messages.
         connect_timeout_s: The time limit for connecting to one address; infinite if none is configured.
-        parameters: The connection parameters for libpq, which may include the password.
-        password_provider: The function that returns the password for each new connection, if any.
+        parameters: The connection parameters for libpq, which may include the URL's password.
+        password: The store's `password` argument: text, or a function that returns it for each new connection.
         role: The role to assume in each transaction, if any.
         needs_confirmation: Whether the URL names the schema `public` without `create`. It may have been written for
             another program, so it opens a store there, but creates none.
@@ -64,7 +64,7 @@ class PostgresConfig:
     display_url: str
     connect_timeout_s: float
     parameters: Mapping[str, str] = field(repr=False)
-    password_provider: Callable[[], str] | None = field(default=None, repr=False)
+    password: str | Callable[[], str] | None = field(default=None, repr=False)
     role: str | None = None
     needs_confirmation: bool = False
 
@@ -104,8 +104,6 @@ def parse_config(
     parameters = _parse_libpq_parameters(credentials, location, libpq_query)
     if password is not None:
         _check_password_argument(password, parameters)
-    if isinstance(password, str):
-        parameters["password"] = password
     connect_timeout = parameters.pop("connect_timeout", None) or os.environ.get("PGCONNECT_TIMEOUT")
     user_prefix = credentials.partition(":")[0] + "@" if credentials else ""
     return PostgresConfig(
@@ -116,7 +114,7 @@ def parse_config(
         display_url=f"postgresql://{user_prefix}{location}",
         connect_timeout_s=_parse_connect_timeout(connect_timeout),
         parameters=hide_passwords(parameters),
-        password_provider=password if callable(password) else None,
+        password=password,
         role=check_name("role", options["role"]) if "role" in options else None,
         needs_confirmation=options.get("schema") == "public" and "create" not in options,
     )

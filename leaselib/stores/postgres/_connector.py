@@ -23,8 +23,7 @@ class Connector:
         self._config = config
         # psycopg.connect uses the same function to expand the parameters into one target per address.
         self._resolver: Resolver[Target] = Resolver(lambda: conninfo_attempts(dict(config.parameters)))
-        provider = config.password_provider
-        self._password_call = None if provider is None else BoundedCall("credentials", provider)
+        self._password_call = BoundedCall("credentials", config.password) if callable(config.password) else None
 
     def connect(self, deadline: Deadline) -> Session:
         """Open a session, or raise a psycopg.Error that lists the failure of each address."""
@@ -41,7 +40,8 @@ class Connector:
                 self.mark_failed(target)
                 errors.append(error)
         combined = _combine(targets, errors)
-        if login and combined.sqlstate == CONNECTION_REJECTED and "authentication failed" in str(combined):
+        is_password_rejected = combined.sqlstate == CONNECTION_REJECTED and "authentication failed" in str(combined)
+        if is_password_rejected and self._password_call is not None:
             combined.sqlstate = CONNECTION_REJECTED_FOR_NOW  # The next password may be accepted.
         raise combined
 
@@ -56,9 +56,14 @@ class Connector:
             raise OperationalError(str(error)) from error
 
     def _fetch_password(self, deadline: Deadline) -> dict[str, str]:
-        """Return the libpq parameter with the current password, or nothing if the password is static."""
-        if self._password_call is None:
+        """Return the libpq parameter for the current value of the `password` argument, if the store has one.
+
+        As in psycopg, each connection calls `str()` on the password, which a subclass of `str` can use to look it up.
+        """
+        if self._config.password is None:
             return {}
+        if self._password_call is None:
+            return {"password": hide(str(self._config.password))}
         call = self._password_call.run(deadline)
         if call is None:
             raise OperationalError(f"The password function did not return within {deadline.seconds:.3g} s.")
@@ -68,7 +73,7 @@ class Connector:
             raise OperationalError(
                 f"The password function must return non-empty text, got a value of type {type(call.result).__name__}."
             )
-        return {"password": hide(call.result)}
+        return {"password": hide(str(call.result))}
 
 
 def _combine(targets: Sequence[Target], errors: Sequence[Error]) -> Error:

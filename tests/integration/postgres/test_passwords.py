@@ -61,6 +61,24 @@ def test_password_can_be_a_string(url, make_store):
     assert "s3cret" not in f"{caught.value} {store!r} {store._config!r}"
 
 
+@pytest.mark.parametrize("from_function", [False, True])
+def test_each_new_connection_converts_the_password_to_text(server, url, make_store, from_function):
+    tokens = []
+
+    class SecretName(str):
+        def __str__(self):
+            return tokens[-1]
+
+    name = SecretName("database")
+    store = make_store(url, password=(lambda: name) if from_function else name)
+    tokens.append(TOKEN)
+    assert store.ping()
+    server.sql("ALTER ROLE app PASSWORD 'r0tated'")
+    tokens.append("r0tated")
+    store.close()
+    assert store.ping()
+
+
 @pytest.mark.parametrize(
     ("fetch", "message"),
     [
