@@ -114,7 +114,7 @@ def parse_config(
         display_url=f"postgresql://{user_prefix}{location}",
         connect_timeout_s=_parse_connect_timeout(connect_timeout),
         parameters=hide_passwords(parameters),
-        password=password,
+        password=password,  # The field has no repr. The connector converts and hides the value.
         role=check_name("role", options["role"]) if "role" in options else None,
         needs_confirmation=options.get("schema") == "public" and "create" not in options,
     )

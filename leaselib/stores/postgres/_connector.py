@@ -58,7 +58,7 @@ class Connector:
     def _fetch_password(self, deadline: Deadline) -> dict[str, str]:
         """Return the libpq parameter for the current value of the `password` argument, if the store has one.
 
-        As in psycopg, each connection calls `str()` on the password, which a subclass of `str` can use to look it up.
+        As in psycopg, each connection calls `str()` on the password, because a subclass may override `__str__`.
         """
         if self._config.password is None:
             return {}
