@@ -22,7 +22,8 @@ RELEASE_1_0 = "4620bcec"
 RELEASE_1_1 = "4f20e768"
 RELEASE_1_2 = "eb4a55f4"
 RELEASE_1_2_1 = "0490ab44"
-PREVIOUS_RELEASE = RELEASE_1_2_1
+RELEASE_1_2_2 = "a066ae13"
+PREVIOUS_RELEASE = RELEASE_1_2_2
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -39,6 +40,7 @@ RELEASES = (
     RELEASE_1_1,
     RELEASE_1_2,
     RELEASE_1_2_1,
+    RELEASE_1_2_2,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 
