@@ -5,6 +5,10 @@ NAME_CONFLICT_ADVICE = (
     "If these are different jobs, rename one, which can repeat its latest slot, or give each application its own "
     f"namespace. {MOVING_ADVICE}"
 )
+SCHEDULE_CONFLICT_ADVICE = (
+    "If the schedule is computed from the current time or a random value, use a fixed one, because each instance runs "
+    f"the slots of its own schedule. If these are different applications, give each its own namespace. {MOVING_ADVICE}"
+)
 MALFORMED_DEFINITION_ADVICE = (
     "Replace it with put_job. If it is a one-off that has already run, use delete_job instead, because a new time "
     "would run it again."

@@ -152,7 +152,7 @@ DECORATOR_MISTAKES = {
     "on()": "on('failed')",
     "on": "Choose from: start",
     "at()": "at('YYYY-MM-DD",
-    "at": "such as '2026",
+    "at": "such as 'YYYY-MM-DD",
     "every()": "every(300)",
     "every": "every(300)",
     "cron()": "'0 6 * * *'",

@@ -62,7 +62,7 @@ def advice_for(call: Callable[[Any], object], value: object) -> str:
             for template in ("{} * * * *", "0 {} * * *", "0 0 {} * *", "0 0 * {} *", "0 0 * * {}")
         ),
         (Cron, "0 6", rf"{QUOTED},|(@\w+)"),
-        (At, "soon", QUOTED),
+        (lambda text: At(text.replace("YYYY-MM-DD", "2030-01-31")), "soon", QUOTED),
         (parse_interval, "often", r"(\d\w+)"),
         (future_time, "soon", rf"{QUOTED}| (\d[\w:]+)"),
         (future_time, "tomorrow", AS_IN),
