@@ -21,6 +21,15 @@ HOLD_INSERTS = (
     """,
     "CREATE TRIGGER hold BEFORE INSERT ON leaselib.board FOR EACH ROW EXECUTE FUNCTION leaselib.hold()",
 )
+# A sequence is not rolled back, so only the first insert fails. Triggers fire in the order of their names.
+CANCEL_FIRST_INSERT = (
+    "CREATE SEQUENCE leaselib.inserts",
+    """
+    CREATE FUNCTION leaselib.cancel_first() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN IF nextval(''leaselib.inserts'') = 1 THEN RAISE query_canceled; END IF; RETURN NEW; END'
+    """,
+    "CREATE TRIGGER cancel BEFORE INSERT ON leaselib.board FOR EACH ROW EXECUTE FUNCTION leaselib.cancel_first()",
+)
 WAITING = "SELECT count(*) FROM pg_locks WHERE NOT granted"
 
 
@@ -70,6 +79,22 @@ def test_simultaneous_submissions_act_once(server, admin, store, url, make_store
     results = [result_of(submission.result()) for submission in submissions]
     assert sorted(results) == ["pause", "repeated"]
     assert server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == [(0,)]
+
+
+def test_submission_that_is_sent_again_still_makes_another_wait(server, admin, store, make_store):
+    store.put_job("sync", "sync", Every(3600))
+    apps = [dashboard(make_store(server.url()), authorize=allow_all) for _ in range(2)]
+    form = hidden_fields(fetch(apps[0], "/job?name=sync").body, "pause")
+    server.sql(*CANCEL_FIRST_INSERT, *HOLD_INSERTS)
+
+    with ThreadPoolExecutor(len(apps)) as pool, admin.transaction():
+        admin.execute("SELECT pg_advisory_xact_lock(1)")
+        resent = pool.submit(fetch, apps[0], "/act", form)
+        until(lambda: server.sql(WAITING) == [(1,)], "the first submission to be sent again")
+        second = pool.submit(fetch, apps[1], "/act", form)
+        until(lambda: server.sql(WAITING) == [(2,)], "both submissions to wait")
+
+    assert (result_of(resent.result()), result_of(second.result())) == ("pause", "repeated")
 
 
 @pytest.mark.usefixtures("revoked_locks")
