@@ -10,7 +10,7 @@ from unittest import mock
 import docker
 import pytest
 
-from tests.support import missing_servers, postgres_servers, programs, redis_servers
+from tests.support import conda_forge, missing_servers, postgres_servers, programs, redis_servers
 from tests.support.containers import container_port, docker_is_running
 from tests.support.skip_summary import NO_HISTORY, NO_SKIPS_VARIABLE
 
@@ -34,6 +34,16 @@ def test_program_is_found_in_each_source_and_path_wins(empty_machine):
 def test_missing_program_skips_with_install_command(empty_machine):
     with pytest.raises(pytest.skip.Exception, match="apt-get install pgbouncer"):
         programs.require_program("pgbouncer")
+
+
+@pytest.mark.system
+@pytest.mark.skipif(sys.platform == "win32", reason="py-rattler is not installed on Windows.")
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("platform", [None, "win-64"])
+def test_download_uses_no_deprecated_name_of_rattler(tmp_path, platform):
+    with mock.patch("rattler.solve", autospec=True), mock.patch("rattler.install", autospec=True) as install:
+        conda_forge.install("redis-server", tmp_path, platform)
+    install.assert_awaited_once()
 
 
 def test_container_listens_on_loopback_and_is_killed():

@@ -22,7 +22,7 @@ def install(requirement: str, prefix: Path, platform_name: str | None = None) ->
     """Install a conda-forge package and its dependencies into a new environment, by default for this platform."""
     import rattler
 
-    platform = rattler.Platform(platform_name) if platform_name else rattler.Platform.current()
+    platform = rattler.Subdir(platform_name) if platform_name else rattler.Subdir.current()
     virtual_packages = [] if platform_name else rattler.VirtualPackage.detect()
 
     async def solve_and_install() -> None:
