@@ -2,12 +2,8 @@
 
 import io
 import re
-import shlex
-import shutil
-import sqlite3
-import subprocess
 import threading
-from contextlib import ExitStack, closing, contextmanager, redirect_stdout
+from contextlib import closing, contextmanager, redirect_stdout
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
@@ -17,219 +13,37 @@ from leaselib import At, Cron, Scheduler, open_store
 from leaselib.cli import main
 from tests.docs import pages
 from tests.support.postgres_schemas import run_released_script
-from tests.support.postgres_servers import postgres_server
-from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
+from tests.system.backups.databases import (
+    ClusterDatabase,
+    ExportFile,
+    PostgresDatabase,
+    SentinelDatabase,
+    SQLiteDatabase,
+)
+from tests.system.backups.manual import (
+    PAGE,
+    linked_headings,
+    run_blocks,
+    run_command,
+    run_shell,
+    run_span,
+    section,
+    steps_of,
+    table_row,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
-
-
-CHOICE = "Backup and restore"
-RECOVERY = "Recovering deleted jobs"
-
-
-def section(heading):
-    return pages.read("stores.md").partition(f"# {heading}\n")[2].partition("\n#")[0]
-
-
-def table_row(heading, label):
-    """Return the other cells of the row that begins with the label."""
-    row = re.search(rf"^ *\| {label}[^|]*\|(.*)\|$", section(heading), re.MULTILINE)
-    assert row, f"{heading!r} has no row for {label!r}."
-    return row[1].split("|")
-
-
-def backup_commands(label):
-    return pages.code_spans(table_row("Commands for each store", label)[0])
-
-
-def restore_commands(label):
-    return pages.code_spans(table_row("Commands for each store", label)[1])
-
-
-def copy_commands(label):
-    return pages.code_spans(table_row(RECOVERY, label)[0])
-
-
-def linked_headings(text):
-    headings = re.findall(r"^#+ (.*)", pages.read("stores.md"), re.MULTILINE)
-    by_anchor = {pages.anchor(heading): heading for heading in headings}
-    return [by_anchor[anchor] for anchor in re.findall(r"\]\(#(.*?)\)", text)]
-
-
-def steps_of(heading):
-    return re.split(r"^\d\. ", section(heading), flags=re.MULTILINE)[1:]
-
-
-def run_command(command, **placeholders):
-    return main([placeholders.get(word, word) for word in shlex.split(command)[1:]])
-
-
-def run_blocks(text, **placeholders):
-    """Run the commands in the text's code blocks. Only the import of recovered jobs may leave some out."""
-    for command in re.findall(r"^ +(leaselib .*)$", text, re.MULTILINE):
-        allowed_codes = (0, 1) if command.startswith("leaselib import URL") else (0,)
-        assert run_command(command, **placeholders) in allowed_codes
-
-
-def run_span(text, containing, **placeholders):
-    (command,) = (span for span in pages.code_spans(text) if containing in span)
-    assert run_command(command, **placeholders) == 0
-
-
-def follow_manual(containing, url):
-    (step,) = (step for step in steps_of("Restoring without an export") if containing in step)
-    run_blocks(step, URL=url)
-
-
-class SQLiteDatabase:
-    def __init__(self, _stack):
-        self.url = f"sqlite:///{Path.cwd()}/jobs.db"
-
-    def _copy(self, source, target):
-        """Use the backup API, as the sqlite3 shell's .backup and .restore do. The shell may not be installed."""
-        with closing(sqlite3.connect(source)) as old, closing(sqlite3.connect(target)) as new:
-            old.backup(new)
-
-    def back_up(self):
-        self._copy("jobs.db", "backup.db")
-
-    def restore(self):
-        self._copy("backup.db", "jobs.db")
-
-    def load_copy(self):
-        (command,) = copy_commands("SQLite")
-        subprocess.run(shlex.split(command), check=True)
-        return "sqlite:///copy.db"
-
-    def empty(self):
-        for file in Path.cwd().glob("jobs.db*"):
-            file.unlink()
-
-    def damage(self):
-        self.empty()
-        Path("jobs.db").write_text("damaged" * 1000)
-
-    def set_aside(self):
-        self.empty()
-
-
-class PostgresDatabase:
-    def __init__(self, stack):
-        self.server = stack.enter_context(postgres_server())
-        self.server.sql("CREATE DATABASE shop")
-        self.url = self.server.url(database="shop")
-
-    def _run(self, commands):
-        for command in commands:
-            tool, *arguments = shlex.split(command)
-            self.server.run(tool, "-h", "127.0.0.1", "-p", str(self.server.port), "-U", "postgres", *arguments)
-
-    def back_up(self):
-        self._run(backup_commands("PostgreSQL"))
-
-    def restore(self):
-        rename, *others = restore_commands("PostgreSQL")
-        has_schema = self.server.sql("SELECT 1 FROM pg_namespace WHERE nspname = 'leaselib'", database="shop")
-        self._run([rename, *others] if has_schema else others)
-
-    def load_copy(self):
-        self._run(copy_commands("PostgreSQL"))
-        return self.server.url(database="shop_copy")
-
-    def empty(self):
-        # Dropping the schema could deadlock with a running instance.
-        self.server.sql("ALTER SCHEMA leaselib RENAME TO lost", database="shop")
-
-    def damage(self):
-        self.server.sql("DROP TABLE leaselib.runs CASCADE", database="shop")
-
-    def set_aside(self):
-        self._run(restore_commands("PostgreSQL")[:1])
-
-
-class RedisDatabase:
-    def __init__(self, stack):
-        self.stack = stack
-        self.server = self._new_server()
-        self.url = self.server.url()
-
-    def _new_server(self):
-        return self.stack.enter_context(RedisServer({"appendonly": "no", "repl-diskless-sync": "no"}))
-
-    def _load_backup(self, server):
-        server.kill()
-        shutil.copy("backup.rdb", server.folder / "dump.rdb")
-        server.start()
-
-    def back_up(self):
-        program = self.server.program.path
-        client = program.with_name(program.name.replace("server", "cli"))
-        (command,) = backup_commands("Redis")
-        subprocess.run([client, "-p", str(self.server.port), *shlex.split(command)[1:]], check=True)
-
-    def restore(self):
-        self._load_backup(self.server)
-
-    def load_copy(self):
-        server = self._new_server()  # The manual's port may be in use.
-        self._load_backup(server)
-        return server.url()
-
-    def empty(self):
-        with self.server.client() as client:
-            client.flushdb()
-
-    def damage(self):
-        self.server.kill()
-        (self.server.folder / "dump.rdb").write_text("damaged")
-
-    def set_aside(self):
-        (self.server.folder / "dump.rdb").unlink()
-        self.server.start()
-
-
-class ExportFile:
-    """A backup that is made with leaselib's commands, instead of the database's own."""
-
-    def __init__(self, url):
-        self.url = url
-
-    def _run(self, commands):
-        assert [run_command(command, URL=self.url) for command in commands] == [0]
-
-    def back_up(self):
-        self._run(backup_commands("Any"))
-
-    def restore(self):
-        self._run(restore_commands("Any"))
-
-    def load_copy(self):
-        self._run(copy_commands("Export file"))
-        return "sqlite:///copy.db"
-
-
-@pytest.fixture
-def stack(tmp_path, monkeypatch):
-    """Work in an empty folder, and stop the servers afterwards."""
-    monkeypatch.chdir(tmp_path)
-    with ExitStack() as stack:
-        yield stack
-
-
-@pytest.fixture
-def database(cluster_store, stack):
-    return {"sqlite": SQLiteDatabase, "postgres": PostgresDatabase, "redis": RedisDatabase}[cluster_store](stack)
-
-
-@pytest.fixture(params=["native", pytest.param("export", marks=pytest.mark.release)])
-def backup(request, database):
-    return database if request.param == "native" else ExportFile(database.url)
 
 
 @pytest.fixture
 def site(database):
     return MailSite(database.url)
+
+
+def follow_manual(containing, url):
+    (step,) = (step for step in steps_of("Restoring without an export") if containing in step)
+    run_blocks(step, URL=url)
 
 
 def count_ended_runs(store, job):
@@ -341,14 +155,19 @@ class Operator:
         self.backup = backup
         self.urls = {"URL": site.url, "NEW_URL": f"{site.url}?namespace=restored"}
         self.deleted = set()
+        self.needs_deleted_jobs = False
 
     def restore_store_that(self, condition):
-        _, procedure = table_row(CHOICE, condition)
+        _, procedure = table_row("Choosing a procedure", condition)
         for heading in linked_headings(procedure):
             self.follow(steps_of(heading))
 
     def follow(self, steps):
         for step in steps:
+            if step.startswith("If you need jobs that only the backup has"):
+                if self.needs_deleted_jobs:
+                    self._recover_from_old_namespace(step)
+                continue
             if step.startswith("Set the damaged store aside"):
                 self.database.set_aside()
             if "restore the backup with" in step.lower():
@@ -364,6 +183,13 @@ class Operator:
                 self._delete_unwanted_mails(step)
             else:
                 run_blocks(step, **self.urls)
+
+    def _recover_from_old_namespace(self, step):
+        run_blocks(step, **self.urls)
+        first, last = map(int, re.search(r"Follow steps (\d) to (\d)", step).groups())
+        (heading,) = linked_headings(step)
+        self.move_to_new_url()
+        self.follow(steps_of(heading)[first - 1 : last])
 
     def move_to_new_url(self):
         self.site.url = self.urls["URL"] = self.urls["NEW_URL"]
@@ -458,12 +284,99 @@ def test_emptied_store_whose_database_must_be_restored(site, database, backup, o
     site.live_through(backup.back_up)
     site.go_on_through(database.empty)
 
-    operator.follow(steps_of("Before a restore") + steps_of("After a restore"))
-    old_url_name = re.search(r"your old URL for `(\w+)`", section("After a restore"))[1]
-    operator.urls[old_url_name] = database.url
-    operator.restore_store_that("Was emptied")
+    operator.restore_store_that("Was emptied, and your own tables must be restored too")
 
     site.check_sends_once("waiting", "waiting for a retry", "waiting after the loss")
+    assert operator.deleted == {"sent since", "sent since, and expired", "deleted"}
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("backup", ["native"], indirect=True)
+def test_deleted_jobs_come_back_with_a_restored_database(site, backup, operator):
+    site.live_through(backup.back_up)
+    site.delete(*site.WAITING_IN_BACKUP)
+    operator.needs_deleted_jobs = True
+
+    operator.restore_store_that("Is intact")
+
+    site.check_sends_once(*site.WAITING_IN_BACKUP, *site.NEW_AND_WAITING)
+    assert operator.deleted == {"sent since, and expired", "deleted"}
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("condition", ["Is unreadable", "Was emptied"])
+def test_redis_cluster(stack, condition):
+    database = ClusterDatabase(stack)
+    site, backup = MailSite(database.url), ExportFile(database.url)
+    site.live_through(backup.back_up)
+    if condition == "Was emptied":
+        database.empty()
+    else:
+        database.damage()
+
+    Operator(site, database, backup).restore_store_that(condition)
+
+    site.check_sends_once(*site.WAITING_IN_BACKUP)
+
+
+@pytest.mark.release
+def test_sentinels_keep_the_restored_data(stack):
+    database = SentinelDatabase(stack)
+    with closing(open_store(database.url)) as store:
+        store.put_job("before", "work", At(store.now()))
+        database.back_up()
+        store.put_job("after", "work", At(store.now()))
+
+    database.restore()
+
+    for url in (database.url, database.server.url()):
+        with closing(open_store(url)) as store:
+            assert store.jobs() == ["before"]
+    assert database.replica.contents() == database.server.contents()
+
+
+SHOP = """
+from leaselib import Scheduler
+
+scheduler = Scheduler({url!r})
+scheduler.handler("send_mail")(lambda mail_id: print("Sent", mail_id))
+scheduler.start()
+
+def unsent_mails():
+    return {{"waiting": 0, "lost": 3600}}
+"""
+
+
+def test_script_makes_the_one_offs_match_the_records(database):
+    def run_script(source):
+        Path(pages.file_name(source)).write_text(source)
+        result = run_shell(pages.example(PAGE, "python compare_mails.py", "shell"))
+        assert result.returncode == 0, result.stderr
+        return result.stdout.splitlines()
+
+    def stored_mails():
+        return sorted(job.kwargs["mail_id"] for job in store.find_jobs(handler="send_mail"))
+
+    Path("shop.py").write_text(SHOP.format(url=database.url))
+    script = pages.example(PAGE, "APPLY = False")
+    applying_script = script.replace("APPLY = False", "APPLY = True")
+    worker = Scheduler(database.url, jitter=0)
+    worker.handler("send_mail")(lambda mail_id: None)
+    with closing(worker.store) as store:
+        with worker:
+            finished = worker.enqueue("send_mail", kwargs={"mail_id": "finished"})
+            until(lambda: count_ended_runs(store, finished), "the first mail")
+        for mail in ("sent", "waiting"):
+            store.put_job(mail, "send_mail", At(store.now()), kwargs={"mail_id": mail})
+        store.put_job("recurring", "send_mail", Cron(hour=3), kwargs={"mail_id": "recurring"})
+        follow_manual("cancel URL", database.url)
+        plan = ["Delete sent {'mail_id': 'sent'}", "Enqueue lost"]
+
+        assert run_script(script) == plan
+        assert stored_mails() == ["finished", "recurring", "sent", "waiting"]
+        assert run_script(applying_script) == plan
+        assert stored_mails() == ["finished", "lost", "recurring", "waiting"]
+        assert run_script(applying_script) == []
 
 
 @pytest.mark.parametrize("backup", ["native"], indirect=True)  # An export file has these runs as failed already.
