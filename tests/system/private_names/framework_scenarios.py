@@ -128,6 +128,20 @@ def holds():
 """,
     files=[("settings.py", SETTINGS + "FORCE_SCRIPT_NAME = '/shop'")],
 )
+ERROR_REPORT = feature(
+    "error report",
+    "django",
+    """
+from django.conf import settings
+from django.views.debug import ExceptionReporter
+
+def work():
+    pass
+
+def holds():
+    return settings.LEASELIB["URL"] not in ExceptionReporter(None, None, None, None).get_traceback_text()
+""",
+)
 TENANT_BACKEND = """
 from django.db.backends.sqlite3 import base
 

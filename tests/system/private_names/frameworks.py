@@ -55,6 +55,7 @@ DJANGO = [
         retired=True,
     ),
     Entry("Django", "set_script_prefix", word("django", "set_script_prefix"), uses.LINKS, warning="FORCE_SCRIPT_NAME"),
+    Entry("Django", "cleanse_setting", word("django", "cleanse_setting"), uses.ERROR_REPORT, warning="error mails"),
     Entry(
         "Django",
         "DatabaseWrapper.__init__",
