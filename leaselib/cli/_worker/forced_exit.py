@@ -7,8 +7,10 @@ non-daemon threads, while no lease is renewed. Only leaselib's own commands may 
 from __future__ import annotations
 
 import os
+import select
 import sys
 import threading
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from typing import NoReturn
@@ -27,20 +29,30 @@ def exit_before_takeover() -> None:
         threads.spawn("forced-exit", partial(_watch_leases, exiting))
 
 
+def exit_if_output_is_blocked(stop_timeout_ms: int) -> None:
+    """End the process if nobody reads its output after a stop. Python would wait forever to flush it."""
+    clock.sleep(stop_timeout_ms / 1000 + 3)  # The last outcomes may take 2 more seconds to reach the store.
+    for descriptor in (1, 2):
+        with suppress(OSError):  # The stream is closed, or this is Windows, which can only poll sockets.
+            if not any(select.select([], [descriptor], [], 1)):
+                _exit_now()
+
+
 def _watch_leases(exiting: threading.Event) -> None:
     exiting.wait()
     clock.sleep(shutdown.POOL_TASK_WAIT_MS / 1000)  # Idle pools close in this time.
     while pool_threads() or serving_threads():
         for job, deadline_ms in shutdown.cut_off_jobs():
             if deadline_ms <= clock.SYSTEM.boot_ms():
-                _exit_now(job)
+                _exit_now(f"Exiting without waiting for threads and pools, because they keep job {job!r} running.")
         clock.sleep(shutdown.THREAD_POLL_INTERVAL_S)
 
 
-def _exit_now(job: str) -> NoReturn:
+def _exit_now(message: str | None = None) -> NoReturn:
     try:
-        print_error(f"Exiting without waiting for threads and pools, because they keep job {job!r} running.")
-        sys.stdout.flush()
+        if message:
+            print_error(message)
+            sys.stdout.flush()
     finally:
         for child in import_module("multiprocessing").active_children():
             child.kill()

@@ -43,6 +43,20 @@ def test_announcement_omits_hung_calls_and_counts_the_jobs_that_do_not_fit(capsy
     assert "job-09 and 2 more." in announcement
 
 
+def test_stop_goes_on_if_no_thread_can_start():
+    with mock.patch.object(service.threads, "spawn", side_effect=RuntimeError):
+        service._on_stop_signal(Scheduler("memory://"))
+
+
+@pytest.mark.parametrize("outcome", [([], [1], []), OSError()], ids=["writable", "closed"])
+def test_slow_exit_is_not_forced_unless_the_output_is_blocked(outcome, monkeypatch):
+    monkeypatch.setattr(forced_exit, "clock", mock.Mock())
+    monkeypatch.setattr(forced_exit, "select", mock.Mock(**{"select.side_effect": [outcome, outcome]}))
+    with mock.patch.object(forced_exit, "_exit_now") as exit_now:
+        forced_exit.exit_if_output_is_blocked(0)
+    exit_now.assert_not_called()
+
+
 def test_command_in_another_thread_never_forces_the_process_to_end(monkeypatch):
     monkeypatch.setattr(shutdown, "cut_off_jobs", lambda: [("report", 0)])
     with mock.patch.object(shutdown, "at_main_thread_exit") as at_main_thread_exit:
