@@ -6,6 +6,7 @@ and is listed if it does not. A run is repeated only if its instance ends during
 - `plan` derives the jobs, the instances and the interruptions from a seed.
 - `trial` runs a plan on the core, and decides which slots were promised.
 - `lagging` plays incidents of its own, in which one instance starts the slots that another has given up.
+- `takeovers` plays incidents in which the runner of each kind of run dies, and checks the bound on a takeover.
 
 The seed's remainder modulo 5 adds one complication to the rolling deploys: none, quick restarts, busy threads, store
 faults, or a release that changes the jobs' options.

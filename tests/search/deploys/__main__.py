@@ -1,9 +1,10 @@
 """Play seeds of deploys. A single seed also prints its plan and its events, with times in seconds."""
 
 import argparse
+import logging
 import pprint
 
-from tests.search.deploys import lagging
+from tests.search.deploys import lagging, takeovers
 from tests.search.deploys.trial import run_seed
 from tests.support.harness import START_MS
 
@@ -12,11 +13,19 @@ def main():
     parser = argparse.ArgumentParser(prog="python -m tests.search deploys", description=__doc__)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--count", type=int, default=1)
-    parser.add_argument("--lagging", action="store_true", help="Play the incidents of an instance that lags behind.")
+    incidents = parser.add_mutually_exclusive_group()
+    for flag, module, subject in (
+        ("--lagging", lagging, "an instance that lags behind"),
+        ("--takeovers", takeovers, "a runner that is killed, frozen or stopped"),
+    ):
+        help_text = f"Play the incidents of {subject}."
+        incidents.add_argument(flag, dest="run_seed", action="store_const", const=module.run_seed, help=help_text)
+    parser.set_defaults(run_seed=run_seed)
     options = parser.parse_args()
+    logging.disable(logging.WARNING)  # The operator's actions log warnings.
     slots = promised = violations = 0
     for seed in range(options.seed, options.seed + options.count):
-        trial, outcome = lagging.run_seed(seed) if options.lagging else run_seed(seed)
+        trial, outcome = options.run_seed(seed)
         if options.count == 1:
             _print_history(trial)
         for violation in outcome.violations:
