@@ -1,6 +1,6 @@
 """Compare the speed of this checkout with that of the last release. This needs Linux and a full Git clone.
 
-    python benchmarks/bench_release.py [--loads scheduled one-offs commit] [--stores redis] [--rounds 9]
+    python benchmarks/bench_release.py [--loads scheduled overloaded one-offs commit] [--stores redis] [--rounds 9]
 
 README.md explains the loads. Each round measures all versions on one server, and every other round reverses their
 order. A ratio compares two measurements of one round, and is above 1 if this checkout is faster.
@@ -36,6 +36,7 @@ from harness.processes import Figures, measure_backlog, throughput
 
 CURRENT = "current"
 ROUNDS = 9
+OVERLOADED_SECONDS = 6
 HEADS = [
     "Store",
     "Work",
@@ -53,6 +54,10 @@ def scheduled(kind: str, server: str, source: Path, seconds: int = SECONDS) -> F
     return {"Scheduled runs": throughput("leaselib", kind, server, seconds, source)}
 
 
+def overloaded(kind: str, server: str, source: Path) -> Figures:
+    return {"Runs of 10,000 jobs": throughput("leaselib-overloaded", kind, server, OVERLOADED_SECONDS, source)}
+
+
 def one_offs(kind: str, server: str, source: Path) -> Figures:
     figures = measure_backlog("leaselib-enqueue", kind, server, source)
     return {"One-offs enqueued": figures["put"], "One-offs run": figures["runs"]}
@@ -64,7 +69,7 @@ def commit(kind: str, server: str, source: Path) -> Figures:
     return {"Jobs of one commit": jobs / commit_ms * 1000}
 
 
-LOADS: dict[str, Load] = {"scheduled": scheduled, "one-offs": one_offs, "commit": commit}
+LOADS: dict[str, Load] = {"scheduled": scheduled, "overloaded": overloaded, "one-offs": one_offs, "commit": commit}
 
 
 def measure_rounds(
@@ -112,7 +117,7 @@ def release_table(
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="Before 1.1.0, only scheduled works.")
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="one-offs and commit need 1.1.0.")
     parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES)
     parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[PREVIOUS_VERSION])
     parser.add_argument("--rounds", type=positive, default=ROUNDS)
