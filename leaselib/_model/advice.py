@@ -6,8 +6,8 @@ NAME_CONFLICT_ADVICE = (
     f"namespace. {MOVING_ADVICE}"
 )
 SCHEDULE_CONFLICT_ADVICE = (
-    "If the schedule is computed from the current time or a random value, use a fixed one, because each instance runs "
-    f"its own slots. If these are different jobs, give each application its own namespace. {MOVING_ADVICE}"
+    "If the schedule is computed from the current time or a random value, each instance runs its own slots, so use a "
+    f"fixed value. If these are different jobs, give each application its own namespace. {MOVING_ADVICE}"
 )
 MALFORMED_DEFINITION_ADVICE = (
     "Replace it with put_job. If it is a one-off that has already run, use delete_job instead, because a new time "

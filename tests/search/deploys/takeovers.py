@@ -1,8 +1,8 @@
 """Incidents in which the runner of one run is killed, frozen or stopped, mostly just before the job's next slot.
 
 The backups have free threads and reach the store. So within two heartbeats of the end of the lease, the run's next
-attempt or a newer run must start. The only exception is the rule for a start: an instance that starts after the lease
-has ended leaves the run if a newer slot has become due.
+attempt or a newer run must start. The only exception is the rule for a start: an instance leaves the run if a slot
+became due between the end of the lease and the instance's start.
 
 Any 36 consecutive seeds combine each origin of a run with each fault, for a job in code and a stored one.
 """
@@ -193,7 +193,7 @@ class Trial(World):
         is_taken_over = self.run(run.slot_ms).attempt > run.attempt
         is_replaced = any(start.slot_ms > run.slot_ms for start in self._events("start") if start.attempt == 1)
         latest_at_start_ms = present_ms - present_ms % plan.gap_ms
-        is_left_on_start = present_ms > lease_end_ms and latest_at_start_ms > run.slot_ms
+        is_left_on_start = latest_at_start_ms > lease_end_ms
         if not (is_taken_over or is_replaced or is_left_on_start):
             yield f"had no runner {(bound_ms - lease_end_ms) / 1000:g} s after the end of its lease"
 

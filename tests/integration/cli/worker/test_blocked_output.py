@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 from contextlib import closing, contextmanager, suppress
+from datetime import datetime, timezone
 
 import pytest
 
@@ -20,6 +21,10 @@ import pathlib
 def report(ctx):
     pathlib.Path("begun").touch()
     ctx.sleep(300)
+
+@scheduler.every(seconds=0.5, jitter=0)
+def tick():
+    pass
 """
 SCHEDULER = "import leaselib\nscheduler = leaselib.Scheduler('sqlite:///jobs.db', stop_timeout=1)"
 FILES = {
@@ -95,9 +100,28 @@ def test_command_hands_its_run_over_and_exits(project, command, unbuffered):
     project.environment["PYTHONUNBUFFERED"] = unbuffered
     with terminated_during_a_run(project, command) as process:
         wait_for_hand_over(project)
+        stopped = datetime.now(timezone.utc)
         assert process.wait(20) == 1
+    with closing(open_store(project.url)) as store:
+        assert [run for run in store.runs("tick") if run.slot > stopped] == []
 
 
 def test_run_forever_hands_its_run_over(project):
     with terminated_during_a_run(project, "script"):
         wait_for_hand_over(project)
+
+
+@pytest.mark.release
+def test_closed_output_does_not_count_as_blocked(project):
+    """The program's first pipe gets the free descriptor, on which a write would never be possible."""
+    hook = "import atexit, time\natexit.register(lambda: (time.sleep(6), pathlib.Path('cleaned').touch()))\n"
+    project.write("slow_exit.py", "import os\npipe = os.pipe()\n" + FILES["plain.py"] + hook)
+    command = ["sh", "-c", 'exec "$0" -m leaselib worker slow_exit >&-', sys.executable]
+    with subprocess.Popen(command, cwd=project.folder, env=project.environment) as process:
+        try:
+            until((project.folder / "begun").exists, "the run", 60)
+            process.terminate()
+            assert process.wait(30) == 0
+        finally:
+            process.kill()
+    assert (project.folder / "cleaned").exists()
