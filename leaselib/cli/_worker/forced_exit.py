@@ -30,11 +30,11 @@ def exit_before_takeover() -> None:
 
 
 def exit_if_output_is_blocked(stop_timeout_ms: int) -> None:
-    """End the process if nobody reads its output after a stop. Python would wait forever to flush it."""
-    clock.sleep(stop_timeout_ms / 1000 + 3)  # Allow 2 s for the last outcomes to reach the store, and 1 s to exit.
+    """End the process if nobody reads its output during a whole stop. Python would wait forever to flush it."""
+    stop_s = stop_timeout_ms / 1000 + 4  # The last outcomes need time to reach the store, and the process to exit.
     for stream in filter(None, (sys.__stdout__, sys.__stderr__)):
         with suppress(OSError, ValueError):  # The stream is closed, or this is Windows, which can only poll sockets.
-            if not any(select.select([], [stream], [], 1)):
+            if not any(select.select([], [stream], [], stop_s)):
                 _exit_now()
 
 

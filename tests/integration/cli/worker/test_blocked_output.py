@@ -112,16 +112,28 @@ def test_run_forever_hands_its_run_over(project):
 
 
 @pytest.mark.release
-def test_closed_output_does_not_count_as_blocked(project):
-    """The program's first pipe gets the free descriptor, on which a write would never be possible."""
-    hook = "import atexit, time\natexit.register(lambda: (time.sleep(6), pathlib.Path('cleaned').touch()))\n"
-    project.write("slow_exit.py", "import os\npipe = os.pipe()\n" + FILES["plain.py"] + hook)
-    command = ["sh", "-c", 'exec "$0" -m leaselib worker slow_exit >&-', sys.executable]
-    with subprocess.Popen(command, cwd=project.folder, env=project.environment) as process:
+@pytest.mark.parametrize(
+    ("before", "in_hook", "redirection"),
+    [
+        pytest.param("pipe = os.pipe()", "pass", ">&-", id="the closed output's descriptor is reused"),
+        pytest.param("sys.stderr = None", "pass", "", id="no error stream"),
+        pytest.param("pass", "print('x' * 100_000, flush=True)", "", id="the hook fills the pipe"),
+    ],
+)
+def test_exit_hook_is_not_cut_off_if_the_output_was_not_blocked(project, before, in_hook, redirection):
+    hook = (
+        f"import atexit\n@atexit.register\ndef clean_up():\n    {in_hook}\n    time.sleep(6)\n    os.mkdir('cleaned')\n"
+    )
+    project.write("slow_exit.py", f"import os, sys, time\n{before}\n{FILES['plain.py']}{hook}")
+    command = ["sh", "-c", f'exec "$0" -m leaselib worker slow_exit {redirection}', sys.executable]
+    with subprocess.Popen(command, cwd=project.folder, env=project.environment, stdout=subprocess.PIPE) as process:
         try:
             until((project.folder / "begun").exists, "the run", 60)
             process.terminate()
-            assert process.wait(30) == 0
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(6)  # Nobody reads until after the deadline for blocked output.
+            process.communicate(timeout=30)
         finally:
             process.kill()
+    assert process.returncode == 0
     assert (project.folder / "cleaned").exists()
