@@ -1,4 +1,4 @@
-"""End a worker command before a handler that it has cut off can work beside the run's next attempt.
+"""End a worker command whose output is blocked, or whose cut-off handler would work beside the run's next attempt.
 
 Handlers run in daemon threads, which end with the process. But Python first waits for `concurrent.futures` pools and
 non-daemon threads, while no lease is renewed. Only leaselib's own commands may end that wait.
