@@ -80,7 +80,7 @@ def times_under_covers_missed(state: JobState, run: RunRecord | None) -> range:
 def _cover_earlier_tries(state: JobState, success: RunRecord) -> MetadataChanges:
     facts = state.facts
     if not (facts.missing_ranges or facts.failure_slots or facts.run_requests):
-        return {}  # The usual case needs no schedule, which is slow to decode.
+        return {}  # Nothing is listed or requested, so do not spend time on decoding the schedule.
     covered = _times_of_earlier_tries(state, success)
     if not covered:
         return {}

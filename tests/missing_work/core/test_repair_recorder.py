@@ -2,11 +2,13 @@
 
 import pytest
 
-from leaselib._model.metadata import QUEUED_DEADLINE_MS
+from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import fail_requests, locked, running_attempt, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.incidents import Incident, lost, slot, start
+from tests.support.stored_runs import run
 
 
 @pytest.mark.parametrize(
@@ -22,6 +24,25 @@ def test_ended_rerun_is_recorded_without_its_run_only_if_that_is_malformed(error
     world.instance(without_catch_up())
     world.advance(31_000)
     assert ("request:id" not in world.metadata()) == is_recorded
+
+
+def test_review_during_a_stop_sees_a_success_that_is_newer_than_the_single_call():
+    job = Incident("code", 0, overlap="allow", max_late=1, catch_up=0)
+    job.duration_ms = 150_000
+    world = job.world
+    single_call = {f"request:{SINGLE_CALL_ID_PREFIX}a": [QUEUED_DEADLINE_MS, None, slot(0)]}
+    world.store.send_request(UpdateJobMetadata.of("job", single_call))
+    world.advance(5_000)
+    job.instance.stop()
+    world.advance(slot(2) - 5_000 - world.now_ms)
+    other = start(world, "code", "b", **job.options)
+    world.advance(4_000)
+    other.kill()
+    world.advance(1_000)
+    run(world.store, "job", overlap="allow")  # An instance runs slot 2, and dies before it records what that covers.
+    assert (job.reruns, lost(world)) == ([0], [slot(0), slot(1)])
+    world.advance(50_000)
+    assert lost(world) == []
 
 
 def closed_run_that_is_about_to_return():

@@ -104,6 +104,11 @@ def test_late_success_withdraws_only_the_rerun_of_its_slot():
     }
 
 
+def test_success_of_a_one_off_withdraws_its_queued_rerun_although_nothing_is_listed():
+    state = job(text=ONCE, **queued(8 * M))
+    assert covering.cover(state, run(NOW), covers_missed=False) == {f"request:{8 * M}": None}
+
+
 def test_update_expects_the_time_of_the_lost_list_in_place_of_the_list():
     assert edits.guarded(job(lost=[lost(1, 1)], lost_at=M), {"lost": None, "lost_at": None}).expected == {"lost_at": M}
 
