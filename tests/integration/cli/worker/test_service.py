@@ -57,6 +57,24 @@ def test_slow_exit_is_not_forced_unless_the_output_is_blocked(outcome, monkeypat
     exit_now.assert_not_called()
 
 
+@pytest.mark.parametrize("stream_name", ["__stdout__", "__stderr__"])
+@pytest.mark.parametrize(
+    ("stop_timeout", "blocked_s", "is_forced"), [(1, 4.9, False), (1, 5.1, True), (60, 63.9, False), (60, 64.1, True)]
+)
+def test_blocked_output_forces_the_exit_four_seconds_after_stop_timeout(
+    stream_name, stop_timeout, blocked_s, is_forced, monkeypatch
+):
+    def select_without_waiting(_readers, writers, _errors, timeout_s):
+        times_out = writers == [getattr(sys, stream_name)] and timeout_s < blocked_s
+        return [], [] if times_out else writers, []
+
+    monkeypatch.setattr(forced_exit, "select", SimpleNamespace(select=select_without_waiting))
+    monkeypatch.setattr(service, "threads", SimpleNamespace(spawn=lambda _name, function: function()))
+    with mock.patch.object(forced_exit, "_exit_now") as exit_now:
+        service._on_stop_signal(Scheduler("memory://", stop_timeout=stop_timeout))
+    assert exit_now.called is is_forced
+
+
 def test_command_in_another_thread_never_forces_the_process_to_end(monkeypatch):
     monkeypatch.setattr(shutdown, "cut_off_jobs", lambda: [("report", 0)])
     with mock.patch.object(shutdown, "at_main_thread_exit") as at_main_thread_exit:
