@@ -1,10 +1,13 @@
 """Incidents in which the runner of one run is killed, frozen or stopped, mostly just before the job's next slot.
 
 The backups have free threads and reach the store. So within two heartbeats of the end of the lease, the run's next
-attempt or a newer run must start. The only exception is the rule for a start: an instance leaves the run if a slot
-became due between the end of the lease and the instance's start.
+attempt or a newer run must start. But if a slot became due between the end of the lease and the start of the backups, the
+rule for a start applies: they must leave the run, and a newer run must replace it.
 
-Any 36 consecutive seeds combine each origin of a run with each fault, for a job in code and a stored one.
+A slot that became due during the lease permits either result. See `tests/lease_rules/test_exceptions.py`.
+
+Any 36 consecutive seeds combine each origin of a run with each fault, for a job in code and a stored one. Every third
+group of 36 has quick restarts: the lease ends shortly before a slot, and the backups start shortly after it.
 """
 
 import itertools
@@ -63,7 +66,7 @@ def make_plan(seed):
     if origin == "continued" or rng.random() < 0.3:
         options["catch_up"] = 20  # The slot of a downtime is lost.
     lease_ms = lease_s * 1000
-    return Plan(
+    plan = Plan(
         fault=fault,
         origin=origin,
         is_stored=is_stored,
@@ -73,6 +76,15 @@ def make_plan(seed):
         before_slot_ms=round(rng.uniform(0, rng.choice([1, 1, 1.5]) * lease_ms)),
         arrival_ms=rng.choice([None, None, None, round(rng.uniform(500, 2.5 * lease_ms))]),
     )
+    is_quick_restart = seed // len(KINDS) % 3 == 2
+    if not is_quick_restart:
+        return plan
+
+    if origin != "catch-up":
+        options["catch_up"] = rng.choice([0, 0, 20])
+    remaining_lease_ms = 0 if fault == "stop" else lease_ms
+    before_slot_ms = remaining_lease_ms + rng.randrange(500, 10_000)
+    return plan._replace(before_slot_ms=before_slot_ms, arrival_ms=before_slot_ms + rng.randrange(100, 15_000))
 
 
 class Trial(World):
@@ -186,16 +198,29 @@ class Trial(World):
         if stored.attempt > run.attempt:
             return  # The hand-over is already complete.
         lease_end_ms = round(stored.lease_end.timestamp() * 1000)
+        latest_at_start_ms = present_ms - present_ms % plan.gap_ms
+        if latest_at_start_ms > lease_end_ms:
+            yield from self._check_rule_for_a_start(run, latest_at_start_ms + plan.gap_ms)
+            return
+
         heartbeat_ms = job_options(plan.options).heartbeat_ms
         bound_ms = max(lease_end_ms, present_ms) + 2 * heartbeat_ms + ROUND_TRIPS * 2 * plan.one_way_ms
         self._advance_to(bound_ms)
 
         is_taken_over = self.run(run.slot_ms).attempt > run.attempt
         is_replaced = any(start.slot_ms > run.slot_ms for start in self._events("start") if start.attempt == 1)
-        latest_at_start_ms = present_ms - present_ms % plan.gap_ms
-        is_left_on_start = latest_at_start_ms > lease_end_ms
-        if not (is_taken_over or is_replaced or is_left_on_start):
+        if not (is_taken_over or is_replaced):
             yield f"had no runner {(bound_ms - lease_end_ms) / 1000:g} s after the end of its lease"
+
+    def _check_rule_for_a_start(self, run, next_slot_ms):
+        plan = self.plan
+        jitter_ms = job_options(plan.options).jitter(plan.gap_ms)
+        self._advance_to(next_slot_ms + jitter_ms + ROUND_TRIPS * 2 * plan.one_way_ms)
+        stored = self.run(run.slot_ms)
+        if stored.attempt > run.attempt:
+            yield "was resumed by a starting instance, although a newer slot was due"
+        elif stored.status != "interrupted":
+            yield "was left at a start, but the next slot did not replace it"
 
     def _check_order(self):
         started_ms = [event.slot_ms for event in self._events("start")]

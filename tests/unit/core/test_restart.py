@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import HEARTBEAT_MS, running_attempt, set_checkpoint
+from tests.support.core_scenarios import HEARTBEAT_MS, TAKEOVER_BOUND_MS, running_attempt, set_checkpoint
 from tests.support.harness import START_MS, Work, World, spec
 
 
@@ -78,3 +78,40 @@ def test_slot_due_after_the_hand_over_replaces_the_run():
     b = world.instance(spec(), name="b")
     world.advance(0)
     assert b.summary() == [("interrupted", "superseded"), ("start", "catch-up")]
+
+
+def test_restart_soon_closes_the_older_of_two_concurrent_runs():
+    """Only the newer run can continue, and the older one must not look unfinished until the next slot."""
+    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=10), every=120, overlap="allow")
+    world.advance(130_000)
+    a.stop()
+    world.advance(5_000)
+    b = world.instance(spec(every=120, overlap="allow"), name="b")
+    world.advance(2 * HEARTBEAT_MS)
+    assert world.run(START_MS).status == "interrupted"
+    assert [(event.slot_ms, event.reason) for event in b.events("start")] == [(START_MS + 120_000, "hand-over")]
+
+
+def test_restart_continues_a_run_whose_slot_is_ahead_of_a_clock_that_was_set_back():
+    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=10))
+    world.advance(20_000)
+    world.store_offset_ms = -120_000
+    world.advance(2 * HEARTBEAT_MS)
+    a.stop()
+    world.advance(3_000)
+    b = world.instance(spec(every=3_600), name="b")
+    world.advance(2 * HEARTBEAT_MS)
+    assert b.summary("start") == [("start", "hand-over")]
+
+
+def test_run_that_was_left_is_taken_over_if_its_runner_renews_and_then_dies():
+    world, a, _ = running_attempt(every=120, on_store_loss="continue")
+    world.advance(80_000)
+    a.freeze(60_000)
+    world.advance(45_000)
+    b = world.instance(spec(every=120, catch_up=0, max_late=1), name="b")
+    world.advance(20_000)
+    assert b.events("start") == []
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert b.summary("start") == [("start", "takeover")]
