@@ -31,6 +31,7 @@ from harness.common import (
     store_url,
     versions,
 )
+from harness.libraries import LIBRARIES
 from harness.processes import Figures, empty_store
 
 KINDS = ("sqlite", "redis", "postgres")
@@ -64,9 +65,9 @@ def commit_table(servers: Mapping[str, str], rounds: int, jobs: int = JOBS) -> s
         ours = results[kind, "leaselib"]
         cells = dict.fromkeys(ours, "not measured")
         for size, ms in figures.items():
-            ratio = "" if figures is ours else f" ({ms / ours[size]:.2f}\N{MULTIPLICATION SIGN})"
+            ratio = "" if figures is ours else f" ({number(ms / ours[size])}\N{MULTIPLICATION SIGN})"
             cells[size] = number(ms) + ratio
-        rows.append([STORES[kind], library, *cells.values()])
+        rows.append([STORES[kind], LIBRARIES[library].title, *cells.values()])
     heads = ["Store", "Library", "One job (ms)", *(f"{size:,} jobs (ms)" for size in sizes[1:])]
     return markdown_table(heads, rows, text_columns=2)
 

@@ -179,7 +179,7 @@ def requests_tables(
     for kind in servers:
         few_ms, many_ms = compare_sizes(kind, large)
         rows.append(
-            [STORES[kind], number(few_ms), f"{number(many_ms)} ({many_ms / few_ms:.2f}\N{MULTIPLICATION SIGN})"]
+            [STORES[kind], number(few_ms), f"{number(many_ms)} ({number(many_ms / few_ms)}\N{MULTIPLICATION SIGN})"]
         )
     tables.append(markdown_table(["Store", *(f"View among {jobs:,} jobs (ms)" for jobs in (FEW_JOBS, large))], rows))
     return "\n\n".join(tables)
