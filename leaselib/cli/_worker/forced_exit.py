@@ -13,12 +13,15 @@ import threading
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import NoReturn
+from typing import NoReturn, TextIO
 
 from leaselib._hosts.app_threads import pool_threads, serving_threads
 from leaselib._process import shutdown
 from leaselib._util import clock, threads
 from leaselib.cli._output import ExitCode, print_error
+
+EXIT_GRACE_S = 4
+"""The time after `stop_timeout` in which the last outcomes can reach the store, and the process can exit by itself."""
 
 
 def exit_before_takeover() -> None:
@@ -31,11 +34,20 @@ def exit_before_takeover() -> None:
 
 def exit_if_output_is_blocked(stop_timeout_ms: int) -> None:
     """End the process if nobody reads its output during a whole stop. Python would wait forever to flush it."""
-    stop_s = stop_timeout_ms / 1000 + 4  # The last outcomes need time to reach the store, and the process to exit.
-    for stream in filter(None, (sys.__stdout__, sys.__stderr__)):
-        with suppress(OSError, ValueError):  # The stream is closed, or this is Windows, which can only poll sockets.
-            if not any(select.select([], [stream], [], stop_s)):
+    longest_stop_s = stop_timeout_ms / 1000 + EXIT_GRACE_S
+    for stream in (sys.__stdout__, sys.__stderr__):
+        if stream is None:
+            continue
+        # The wait fails if the stream is closed, and on Windows, which can only poll sockets.
+        with suppress(OSError, ValueError):
+            if not _wait_until_writable(stream, longest_stop_s):
                 _exit_now()
+
+
+def _wait_until_writable(stream: TextIO, timeout_s: float) -> bool:
+    """Block until a stream can take more output. Return False if the timeout passes first."""
+    _, writable, _ = select.select([], [stream], [], timeout_s)
+    return bool(writable)
 
 
 def _watch_leases(exiting: threading.Event) -> None:
