@@ -108,16 +108,22 @@ class Reclaimer:
         """Describe each job's missing work, or give an empty text. Leave out the jobs of unavailable shards."""
         missing_work = {}
         states = []
-        for job, state in zip(jobs, self._send(GetJobStates(tuple(jobs), 1)), strict=True):
+        # A review needs the job's newest run, which a state includes only if at least one run is counted.
+        states_or_errors = self._send(GetJobStates(tuple(jobs), counted=1))
+        for job, state in zip(jobs, states_or_errors, strict=True):
             if isinstance(state, JobState):
                 states.append(state)
             elif not state.transient:
                 missing_work[job] = "unknown, because its records are malformed"
 
-        reads = [reviewing.reads(state, SEARCHED_RUNS) for state in states]
-        responses = map(unless_malformed, self._execute(list(chain(*reads))))
-        for state, own_reads in zip(states, reads, strict=True):
-            work = reviewing.review(state, islice(responses, len(own_reads))).describe_missing_work(now_ms)
+        reads_per_job = [reviewing.reads(state, SEARCHED_RUNS) for state in states]
+        batch = list(chain.from_iterable(reads_per_job))
+        # The responses come in the order of the batch. All jobs share this iterator, and each takes as many
+        # responses as it has reads, so that the next job continues with its own.
+        remaining_responses = map(unless_malformed, self._execute(batch))
+        for state, reads in zip(states, reads_per_job, strict=True):
+            responses = list(islice(remaining_responses, len(reads)))
+            work = reviewing.review(state, responses).describe_missing_work(now_ms)
             if not work and run_requests.queued(state, now_ms):
                 work = "a queued rerun"
             missing_work[state.job] = work
@@ -127,14 +133,19 @@ class Reclaimer:
         """Delete some of the jobs whose server is still full, and return their number."""
         # Another process may have made room meanwhile, and a job may be on a shard that has enough.
         probes = self._execute([Ping(write=True, job=job) for job in missing_work])
-        jobs = [job for job, probe in zip(missing_work, probes, strict=True) if is_full_server(probe)][:MAX_LOSSES]
+        on_full_server = [job for job, probe in zip(missing_work, probes, strict=True) if is_full_server(probe)]
+        jobs = on_full_server[:MAX_LOSSES]
         responses = self._execute([DeleteExpiredJob(job) for job in jobs])
         for job, response in zip(jobs, responses, strict=True):
-            if missing_work[job] and response is not False:
+            # True means that the request has deleted the job, and False that it has not. A StoreError leaves
+            # that open, because the server may have executed a request whose response was lost.
+            was_deleted = response is True
+            may_be_deleted = response is not False
+            if missing_work[job] and may_be_deleted:
                 _log.warning(
                     "Redis is full, so the expired job %r %s deleted with its missing work: %s.",
                     job,
-                    "was" if response is True else "may have been",
+                    "was" if was_deleted else "may have been",
                     missing_work[job],
                 )
         return responses.count(True)
