@@ -87,7 +87,7 @@ def add_slot(parser: ArgumentParser, default: str) -> None:
 
 
 def add_job_selection(parser: ArgumentParser) -> None:
-    """Add the arguments that `read_selection` evaluates."""
+    """Add the arguments that `read_snapshot` evaluates."""
     add_job_filter(parser)
     add_selectors(parser)
     states = parser.add_mutually_exclusive_group()

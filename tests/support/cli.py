@@ -15,7 +15,7 @@ from leaselib._util.clock import SystemClock, from_ms
 from leaselib.cli._output import display_width
 from leaselib.cli._parser import parse_arguments
 from leaselib.cli._rendering.changes import snapshot_changes
-from leaselib.cli._store import read_selection
+from leaselib.cli._store import read_snapshot
 from tests.support.instance_info import register_instance
 
 HOSTILE_TEXT = "\x1b[2J\x1b]0;owned\x07<script>&\u202e\x9b31m"
@@ -131,7 +131,7 @@ class SampleDatabase:
     def poll_changes(self):
         """Return what `watch` would report since the previous call, without the job and slot prefixes."""
         previous = self._snapshot
-        self._snapshot = read_selection(self.store, parse_arguments(["watch"], self.url))
+        self._snapshot = read_snapshot(self.store, parse_arguments(["watch"], self.url))
         lines = snapshot_changes(self.store, previous or self._snapshot, self._snapshot, 5)
         return [line.rpartition("  ")[2] for line in lines]
 

@@ -25,7 +25,7 @@ from leaselib.cli._rendering import json_objects
 from leaselib.cli._rendering.changes import snapshot_changes
 from leaselib.cli._rendering.status_report import format_header, format_jobs
 from leaselib.cli._rendering.table import paginate
-from leaselib.cli._store import Snapshot, open_existing_store, read_selection
+from leaselib.cli._store import Snapshot, open_existing_store, read_snapshot
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
@@ -75,7 +75,7 @@ class _Watcher:
     def poll(self, index: int) -> bool:
         changes = [] if self._last_error is None else ["the store is available again"]
         try:
-            snapshot = read_selection(self._store, self._args, self._surveyor)
+            snapshot = read_snapshot(self._store, self._args, self._surveyor)
             if self._previous is not None:
                 changes.extend(snapshot_changes(self._store, self._previous, snapshot, self._args.timeout))
         except StoreError as error:

@@ -14,7 +14,7 @@ from leaselib._monitoring.handlers import HandlerSummary
 from leaselib._monitoring.views import JobView, ProgressView
 from leaselib._util.clock import to_ms
 from leaselib.cli._output import print_json
-from leaselib.cli._store import Snapshot, read_selection
+from leaselib.cli._store import Snapshot, read_snapshot
 from leaselib.errors import StoreError
 from leaselib.stores import Store, mask_url
 
@@ -54,7 +54,7 @@ def print_status(store: Store, args: argparse.Namespace, *, tokens: bool = False
     """Read and print the selected jobs, or why the store cannot be read. Return whether all of them could be read."""
     location = encode_location(args.url, store)
     try:
-        snapshot = read_selection(store, args)
+        snapshot = read_snapshot(store, args)
     except StoreError as error:
         print_json(location | {"reachable": False, "error": str(error)})
         return False

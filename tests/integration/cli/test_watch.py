@@ -11,7 +11,7 @@ from leaselib._util.formatting import escape
 from leaselib.cli._commands.watch import fit_to_screen
 from leaselib.cli._parser import parse_arguments
 from leaselib.cli._rendering import changes as changes_module
-from leaselib.cli._store import read_selection
+from leaselib.cli._store import read_snapshot
 from tests.support.cli import HOSTILE_TEXT
 
 
@@ -157,7 +157,7 @@ def test_short_terminal_cycles_through_pages(monkeypatch):
 
 
 def watch(db, *options):
-    return read_selection(db.store, parse_arguments(["watch", *options], db.url))
+    return read_snapshot(db.store, parse_arguments(["watch", *options], db.url))
 
 
 def test_first_use_of_a_namespace_is_no_reset(db):

@@ -11,7 +11,7 @@ from leaselib._util.clock import from_ms
 from leaselib.cli._parser import parse_arguments
 from leaselib.cli._rendering.describe import Condition, describe_conditions
 from leaselib.cli._rendering.status_report import format_jobs
-from leaselib.cli._store import read_selection
+from leaselib.cli._store import read_snapshot
 
 NOW = from_ms(0)
 
@@ -78,6 +78,6 @@ def test_functions_are_named_only_if_they_differ(memory, other_function, text):
     [({}, "waiting"), ({"finished": True}, "no runs"), ({"finished": True, "missed": True}, "missed")],
 )
 def test_state_of_a_stored_job_without_runs(memory, fields, state):
-    snapshot = read_selection(memory, parse_arguments(["status", "mail:1"], "memory://"))
+    snapshot = read_snapshot(memory, parse_arguments(["status", "mail:1"], "memory://"))
     _, row, *_ = format_jobs(snapshot._replace(jobs=[replace(snapshot.jobs[0], **fields)]))
     assert f"  {state}  " in row
