@@ -2,7 +2,8 @@
 
     python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] ...
 
-Run it on an idle Linux machine. Each part is saved as soon as it has been measured.
+Run it on an idle Linux machine. Each part is saved as soon as it has been measured. The page names the setup once.
+When the setup changes, each section names its old one until it is measured again.
 """
 
 from __future__ import annotations
@@ -29,17 +30,19 @@ from bench_storage import storage_table
 from failover import trials
 from failover.chart import TITLE, failover_chart
 from failover.results import Results, fault_tables, rolling_table
-from harness.common import STORES, number, require_packages, store_url, versions
+from harness.common import PREVIOUS_VERSION, STORES, number, require_packages, store_url, versions
 from harness.libraries import LIBRARIES
 
 import leaselib
 
 HERE = Path(__file__).parent
+PAGE = HERE / "README.md"
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
 HEADLINE = r"(?s)One process starts .*?(?=\nleaselib is slower)"
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
 SETUP = "The setup was:"
+SECTION = r"(?s)<!-- begin (\S+) -->\n\n(.*?)\n\n<!-- end \1 -->"
 Servers = Mapping[str, str]
 
 
@@ -51,11 +54,22 @@ def replace(page: Path, pattern: str, text: str) -> None:
     page.write_text(updated, "utf-8")
 
 
-def write_section(name: str, text: str, page: Path = HERE / "README.md") -> None:
+def write_section(name: str, text: str, page: Path = PAGE) -> None:
     """Replace the text between a section's two markers."""
     begin, end = f"<!-- begin {name} -->", f"<!-- end {name} -->"
-    print(text, flush=True)
     replace(page, f"(?s){begin}.*?{end}", f"{begin}\n\n{text}\n\n{end}")
+
+
+def write_setup(setup: str, page: Path = PAGE) -> None:
+    """Name the page's setup. If it has changed, move the old one into the sections that were measured with it."""
+    sections = dict(re.findall(SECTION, page.read_text("utf-8")))
+    old_setup = sections.pop("setup")
+    if old_setup.split() == setup.split():
+        return
+    for name, text in sections.items():
+        if SETUP not in text:
+            write_section(name, f"{text}\n\n{old_setup}", page)
+    write_section("setup", setup, page)
 
 
 def headline(results: bench_peers.Results) -> str:
@@ -71,8 +85,8 @@ def headline(results: bench_peers.Results) -> str:
     sqlite, redis, postgres = comparisons
     text = (
         f"One process starts short scheduled runs {sqlite}, {redis}, and {postgres}. Each is the fastest other library "
-        f"[measured](benchmarks/README.md#scheduled-jobs) on that store, "
-        f"with leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
+        f"[measured](benchmarks/README.md#scheduled-jobs) on that store. "
+        f"These figures and the chart are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
     )
     return textwrap.fill(text, 130, break_on_hyphens=False)
 
@@ -84,7 +98,9 @@ def failover(servers: Servers, options: argparse.Namespace) -> str:
 
 def rolling(servers: Servers, options: argparse.Namespace) -> str:
     stagger_s = options.stagger or bench_rolling.STAGGER_S
-    return rolling_table(bench_rolling.compare(max(options.rounds, bench_rolling.ROUNDS), options.journals, stagger_s))
+    rounds = max(options.rounds, bench_rolling.ROUNDS)
+    cases = [case for case in bench_rolling.CASES if case.settings != PREVIOUS_VERSION]
+    return rolling_table(trials.compare(rounds, options.journals, cases, stagger_s, bench_rolling.RollingTrial))
 
 
 def render_failover(results: Results) -> str:
@@ -118,10 +134,10 @@ def instances(servers: Servers, options: argparse.Namespace) -> str:
     return scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds)
 
 
-def describe_setup(servers: Servers, requirements: Sequence[str]) -> str:
-    packages = dict.fromkeys(requirement.partition("<")[0] for requirement in requirements)
-    load = f"The load average before the measurement was {os.getloadavg()[0]:.1f}; an idle machine has 0."
-    return textwrap.fill(f"{SETUP} {versions(servers, *packages)}. {load}", 130, break_on_hyphens=False)
+def describe_setup(servers: Servers) -> str:
+    """Describe the machine and the packages of all parts, so that the text does not depend on which parts run."""
+    packages = {requirement.partition("<")[0] for part in PARTS.values() for requirement in part.packages}
+    return textwrap.fill(f"{SETUP} {versions(servers, *sorted(packages))}.", 130, break_on_hyphens=False)
 
 
 class Part(NamedTuple):
@@ -161,16 +177,21 @@ def main() -> None:
         parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run bench_peers.py.")
     if options.render:
         results = trials.load(options.rounds, options.render, trials.all_cases())
-        tables = f"(?s)(?<=<!-- begin failover -->).*?(?={SETUP})"  # The setup is still that of the journals.
-        replace(HERE / "README.md", tables, f"\n\n{render_failover(results)}\n\n")
+        # The setup is still that of the journals.
+        tables = f"(?s)(?<=<!-- begin failover -->).*?(?={SETUP}|<!-- end failover -->)"
+        replace(PAGE, tables, f"\n\n{render_failover(results)}\n\n")
         return
     require_packages(package for name in options.parts for package in PARTS[name].packages)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
+        setup = describe_setup(servers)
         for name in options.parts:
+            print(f"{name} starts at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
             began = time.monotonic()
-            setup = describe_setup(servers, PARTS[name].packages)
-            write_section(name, f"{PARTS[name].measure(servers, options)}\n\n{setup}")
+            tables = PARTS[name].measure(servers, options)
+            print(tables, flush=True)
+            write_setup(setup)
+            write_section(name, tables)
             print(f"{name} took {time.monotonic() - began:.0f} s at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
 
 
