@@ -144,7 +144,9 @@ def test_return_to_the_old_store_resumes_recurring_jobs_and_repeats_no_mail(tmp_
         for command, url in ((export, source), (import_, target)):
             _, name, _, *options, file = shlex.split(command)
             assert main([name, url, *options, str(tmp_path / file)]) == 0
-        assert main(["pause", source]) == 0
+        for command in pages.example("stores.md", "leaselib pause sqlite:///jobs.db", "shell").splitlines():
+            _, name, _, *options = shlex.split(command)
+            assert main([name, source, *options]) == 0
 
     with closing(open_store(old_url)) as store:
         store.put_job("tick", "tick", Every(seconds=1))

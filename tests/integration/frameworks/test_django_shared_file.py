@@ -104,7 +104,9 @@ def test_move_keeps_the_jobs_repeats_nothing_and_lets_a_loop_save_its_rows(proje
     project.append(SETTINGS_FILE, f"del LEASELIB['DATABASE']; LEASELIB |= {{{setting}}}")
     project.run(*shlex.split(import_))
     assert "leaselib.W006" in project.run("manage.py", "check")
-    project.run(*shlex.split(pages.example("stores.md", import_, "shell").splitlines()[-1]))
+    _, *commands_for_old_store = pages.example("stores.md", import_, "shell").splitlines()
+    for command in commands_for_old_store:
+        project.run(*shlex.split(command))
 
     project.url = f"sqlite:///{project.folder}/jobs.db"
     with project.running("manage.py", "leaselib", "worker"):

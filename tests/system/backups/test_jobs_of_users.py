@@ -1,0 +1,234 @@
+"""After a restore, each mail from `put_job()` goes out once and to the right user, whatever its state in `status`."""
+
+import io
+import re
+from contextlib import closing, contextmanager, redirect_stdout
+
+import pytest
+
+from leaselib import At, Every, Scheduler
+from tests.support.waiting import until
+from tests.system.backups.manual import linked_headings, run_command, steps_of
+from tests.system.backups.procedures import Operator
+
+pytestmark = [pytest.mark.slow, pytest.mark.system]
+
+EMPTIED_WITH_TABLES = "Was emptied, and your own tables must be restored too"
+
+
+def before_release(*values):
+    return pytest.param(*values, marks=pytest.mark.release)
+
+
+class UserSite:
+    """A site that names its jobs like `digest:7`, and looks up the user's row when it sends a mail."""
+
+    def __init__(self, url):
+        self.url = url
+        self.users = {}
+        self.sent = []
+        self.invoices_fail = True
+
+    @contextmanager
+    def scheduler(self):
+        scheduler = Scheduler(self.url, jitter=0, poll_interval=0.1, heartbeat=0.5)
+
+        @scheduler.handler
+        def send(kind, user_id):
+            if kind == "invoice" and self.invoices_fail:
+                raise OSError
+            self.sent.append((kind, self.users[user_id]))
+
+        with closing(scheduler.store):
+            yield scheduler
+
+    def put(self, kind, user_id, schedule=None):
+        """Create or replace a job, by default as a one-off that is due now. Return its schedule."""
+        with self.scheduler() as web:
+            schedule = schedule or At(web.store.now())
+            web.put_job(f"{kind}:{user_id}", "send", schedule, kwargs={"kind": kind, "user_id": user_id})
+        return schedule
+
+    def sign_up(self, users):
+        """Give each user a recurring digest, a failed invoice, and a reminder that has run and got a new time."""
+        self.users.update(users)
+        for user_id in users:
+            self.put("digest", user_id, Every(seconds=1))
+            self.put("invoice", user_id)
+            self.put("reminder", user_id)
+        self.work()
+        for user_id in users:
+            self.put("reminder", user_id)
+
+    def work(self):
+        """Run a worker until every job has had its turn. Afterwards, `sent` holds this worker's mails."""
+        self.sent.clear()
+        with self.scheduler() as worker, worker:
+            until(lambda: all(self._has_had_its_turn(job) for job in worker.find_jobs(handler="send")), "the mails")
+
+    def _has_had_its_turn(self, job):
+        if isinstance(job.schedule, At):
+            return job.finished
+        return ("digest", self.users[job.kwargs["user_id"]]) in self.sent
+
+    def repair_invoices(self):
+        """Rerun the failed invoices by slot, as "Checking the slots since the backup" says."""
+        self.invoices_fail = False
+        with self.scheduler() as worker, worker:
+            for job in worker.find_jobs(prefix="invoice:"):
+                (failed,) = worker.store.runs(job.name)
+                assert failed.status == "failed"
+                assert run_command(f"leaselib rerun URL {job.name} {failed.slot.isoformat()}", URL=self.url) == 0
+
+    def recipients(self, kind):
+        return [user for sent_kind, user in self.sent if sent_kind == kind]
+
+
+class LiteralOperator(Operator):
+    """Does only what a step says. If it says "delete the waiting jobs", those with another state in `status` stay."""
+
+    def __init__(self, site, database, backup):
+        super().__init__(site, database, backup)
+        self.run_since_backup = set()
+        self.new_reminder_times = {}
+
+    def consult_records(self, step):
+        step = " ".join(step.split())
+        url = self.urls["NEW_URL" if "NEW_URL" in step else "URL"]
+        for job in self._candidates(step, "that have run", url):
+            if job in self.run_since_backup:
+                self._delete(job, url)
+
+        if reference := re.search(r"with your rows, as at the end of step (\d+) of (.*)", step):
+            (heading,) = linked_headings(reference[2])
+            self._delete_jobs_without_rows(steps_of(heading)[int(reference[1]) - 1], url)
+        else:
+            self._delete_jobs_without_rows(step, self.urls["NEW_URL"])
+
+        if "set the time again" in step:
+            for user_id, schedule in self.new_reminder_times.items():
+                self.site.put("reminder", user_id, schedule)
+
+    def _delete_jobs_without_rows(self, step, url):
+        for job in self._candidates(step, "whose rows", url):
+            _, user_id = job.split(":")
+            if int(user_id) not in self.site.users:
+                self._delete(job, url)
+
+    def _candidates(self, step, clause, url):
+        """Return the listed jobs that the step's "delete the ... jobs <clause>" covers, or none if it lacks that."""
+        instruction = re.search(rf"[Dd]elete (?:the|all) (?:(?P<state>\w+) )?(?:jobs|one-offs) {clause}", step)
+        if instruction is None:
+            return []
+        own_command = re.search(r"leaselib status [^`\n]+", step)
+        command = own_command[0] if own_command else "leaselib status URL --handler NAME"
+        with redirect_stdout(io.StringIO()) as listing:
+            assert run_command(command, URL=url, NEW_URL=url, NAME="send") == 0
+        rows = re.findall(r"^(\w+:\d+) {2,}\S.*? {2,}(\w+)", listing.getvalue(), re.MULTILINE)
+        return [job for job, state in rows if instruction["state"] in (None, state)]
+
+    def _delete(self, job, url):
+        assert run_command("leaselib delete URL JOB", URL=url, JOB=job) == 0
+
+
+@pytest.fixture
+def site(database):
+    return UserSite(database.url)
+
+
+@pytest.fixture
+def operator(site, database, backup):
+    return LiteralOperator(site, database, backup)
+
+
+def lose_data(condition, site, database):
+    if condition == "Is unreadable":
+        database.damage()
+    else:
+        database.empty()
+        # The next worker creates an empty store.
+        site.work()
+
+
+def check_only_ann_gets_mail(site):
+    site.work()
+    site.repair_invoices()
+    assert {user for _, user in site.sent} == {"Ann"}
+    assert site.recipients("digest")
+    assert site.recipients("invoice") == ["Ann"]
+
+
+@pytest.mark.parametrize(
+    "condition", ["Was emptied", before_release(EMPTIED_WITH_TABLES), before_release("Is unreadable")]
+)
+def test_reminder_that_has_run_at_its_new_time_is_not_repeated(site, database, backup, operator, condition):
+    site.sign_up({1: "Ann"})
+    backup.back_up()
+    site.work()
+    assert site.recipients("reminder") == ["Ann"]
+    operator.run_since_backup.add("reminder:1")
+    lose_data(condition, site, database)
+
+    operator.restore_store_that(condition)
+
+    check_only_ann_gets_mail(site)
+    assert site.recipients("reminder") == []
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("has_run_since_backup", [False, True])
+def test_reminder_that_got_its_new_time_after_the_backup_is_sent(
+    site, database, backup, operator, has_run_since_backup
+):
+    site.sign_up({1: "Ann"})
+    if has_run_since_backup:
+        backup.back_up()
+        site.work()
+        operator.run_since_backup.add("reminder:1")
+    else:
+        site.work()
+        backup.back_up()
+    operator.new_reminder_times[1] = site.put("reminder", 1)
+    database.empty()
+
+    operator.restore_store_that("Was emptied")
+
+    check_only_ann_gets_mail(site)
+    assert site.recipients("reminder") == ["Ann"]
+
+
+@pytest.mark.parametrize("condition", [EMPTIED_WITH_TABLES, before_release("Is unreadable")])
+def test_reused_id_inherits_no_job_from_the_backup(site, database, backup, operator, condition):
+    site.sign_up({1: "Ann", 2: "Bob"})
+    backup.back_up()
+    lose_data(condition, site, database)
+
+    # The backup of the tables is older than Bob's row.
+    del site.users[2]
+    operator.restore_store_that(condition)
+    site.users[2] = "Cleo"
+
+    check_only_ann_gets_mail(site)
+    assert site.recipients("reminder") == ["Ann"]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("condition", "backup"),
+    [(EMPTIED_WITH_TABLES, "native"), (EMPTIED_WITH_TABLES, "export"), ("Is intact", "native")],
+    indirect=["backup"],
+)
+def test_reused_id_inherits_no_job_that_is_newer_than_the_backup(site, database, backup, operator, condition):
+    site.sign_up({1: "Ann"})
+    site.work()
+    backup.back_up()
+    if condition == EMPTIED_WITH_TABLES:
+        database.empty()
+    site.sign_up({2: "Bob"})
+
+    del site.users[2]
+    operator.restore_store_that(condition)
+    site.users[2] = "Cleo"
+
+    check_only_ann_gets_mail(site)
+    assert site.recipients("reminder") == []
