@@ -18,6 +18,8 @@ from leaselib.errors import StoreError
 from tests.support.store_registry import StoreUnderTest
 
 JOB = "job"
+TRIM_AGE_S = 70
+"""How long a run is kept beyond its allowed lateness: the late tolerance plus the trim margin."""
 
 
 def ms(milliseconds: int) -> timedelta:

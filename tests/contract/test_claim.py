@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.views import Attempt, Run
 from leaselib.errors import ConfigurationError
-from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
+from tests.contract.store_driver import JOB, StoreDriver, reported_run
 from tests.support.store_registry import each_store
 
 
@@ -55,33 +54,6 @@ def test_invalid_argument_is_rejected_before_sending(driver: StoreDriver, option
 
 def test_durations_accept_timedeltas(driver: StoreDriver) -> None:
     assert driver.claim(-60, lease=timedelta(seconds=5), max_late=timedelta(minutes=2)).outcome == "won"
-
-
-def test_first_claim_wins_attempt_one(driver: StoreDriver) -> None:
-    response = driver.claim(token="t", runner="api-2", lease=12.5, reason="catch-up")
-    now = response.now
-    fence = reported_run(response).fence
-    expected = Run(
-        job=JOB,
-        slot=driver.base,
-        status="running",
-        attempt=1,
-        handovers=0,
-        token="t",
-        runner="api-2",
-        fence=fence,
-        lease=12.5,
-        lease_end=now + timedelta(seconds=12.5),
-        released=False,
-        reason="catch-up",
-        started_at=now,
-        ended_at=None,
-        error=None,
-        checkpoint=None,
-        attempts=(Attempt(1, "api-2", now, None, None),),
-    )
-    assert (response.outcome, response.run, response.wait, response.interrupted) == ("won", expected, 0, ())
-    assert driver.run() == expected
 
 
 def test_every_response_carries_token_time_and_epoch(driver: StoreDriver) -> None:
@@ -199,44 +171,9 @@ def test_resent_takeover_does_not_start_a_later_attempt(driver: StoreDriver) -> 
         assert driver.resend(second, takeover_of=1, max_attempts=9).outcome != "won"
 
 
-def test_competing_claim_gets_running_while_the_lease_is_live(driver: StoreDriver) -> None:
-    driver.win()
-    with driver.assert_unchanged():
-        response = driver.claim(runner="runner-2")
-    assert (response.outcome, response.run) == ("running", driver.run())
-
-
-@pytest.mark.parametrize("offset_ms", [-2000, -1, 0, 1, 2000])
-def test_lease_expires_exactly_at_its_end(driver: StoreDriver, offset_ms: int) -> None:
-    for job, options in {"claimed": {}, "taken-over": {"takeover_of": 1}}.items():
-        lease_end = reported_run(driver.win(job=job, lease=30)).lease_end
-        driver.set_now(lease_end + ms(offset_ms))
-        response = driver.claim(job=job, **options)
-        assert response.outcome == ("running" if response.now < lease_end else "won")
-        driver.set_now(driver.base)
-
-
 def test_ownership_depends_on_the_token_and_not_the_runner_name(driver: StoreDriver) -> None:
     driver.win(runner="api")
     assert driver.claim(runner="api").outcome == "running"
-
-
-@pytest.mark.parametrize("status", ["success", "failed"])
-def test_finished_run_refuses_every_claim(driver: StoreDriver, status: str) -> None:
-    first = driver.win()
-    assert driver.finish(first, status)
-    with driver.assert_unchanged():
-        responses = [driver.claim(), driver.resend(first), driver.claim(takeover_of=1)]
-    assert [(a.outcome, a.run) for a in responses] == [("finished", driver.run())] * 3
-
-
-def test_interrupted_run_is_reported_as_finished_to_later_claims(driver: StoreDriver) -> None:
-    first = driver.win(max_attempts=1)
-    driver.expire(first)
-    assert driver.claim(max_attempts=1).outcome == "interrupted"
-    with driver.assert_unchanged():
-        responses = [driver.claim(max_attempts=9), driver.resend(first), driver.claim(takeover_of=1, max_attempts=9)]
-    assert [(a.outcome, reported_run(a).status) for a in responses] == [("finished", "interrupted")] * 3
 
 
 def test_finished_takes_precedence_over_late(driver: StoreDriver) -> None:

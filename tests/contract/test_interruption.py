@@ -2,19 +2,7 @@
 
 from __future__ import annotations
 
-from tests.contract.store_driver import JOB, StoreDriver, reported_run
-
-
-def test_dead_run_is_interrupted_after_max_attempts(driver: StoreDriver) -> None:
-    driver.expire(driver.win(max_attempts=2))
-    second = driver.win(takeover_of=1, max_attempts=2)
-    driver.expire(second)
-    response = driver.claim(takeover_of=2, max_attempts=2)
-    run = driver.run()
-    assert (response.outcome, response.run) == ("interrupted", run)
-    assert (run.status, run.error, run.ended_at) == ("interrupted", "max_attempts", response.now)
-    assert (run.attempt, run.token, run.fence) == (2, second.token, reported_run(second).fence)
-    assert [a.outcome for a in run.attempts] == ["expired", "interrupted"]
+from tests.contract.store_driver import JOB, StoreDriver
 
 
 def test_max_attempts_of_the_claimant_applies(driver: StoreDriver) -> None:
@@ -40,14 +28,6 @@ def test_released_run_is_interrupted_after_a_newer_run_started(driver: StoreDriv
     driver.win(5, overlap="allow")
     assert driver.release(old)
     assert driver.claim(0, takeover_of=1, overlap="allow").outcome == "interrupted"
-
-
-def test_finished_newer_run_prevents_a_takeover(driver: StoreDriver) -> None:
-    old = driver.win(0, overlap="allow")
-    driver.clock.advance(5)
-    driver.complete(5, overlap="allow")
-    driver.expire(old)
-    assert driver.claim(0, takeover_of=1).outcome == "interrupted"
 
 
 def test_purged_newer_run_prevents_a_takeover(driver: StoreDriver) -> None:

@@ -9,14 +9,6 @@ import pytest
 from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
 
 
-def test_newer_slot_is_refused_while_an_older_run_is_live(driver: StoreDriver) -> None:
-    driver.win(0)
-    driver.clock.advance(10)
-    with driver.assert_unchanged():
-        response = driver.claim(10)
-    assert (response.outcome, response.run) == ("overlap", driver.run(0))
-
-
 def test_older_slot_is_refused_while_a_newer_run_is_live(driver: StoreDriver) -> None:
     driver.clock.advance(10)
     driver.win(10)
@@ -71,21 +63,6 @@ def test_takeover_is_refused_while_another_run_is_live(driver: StoreDriver) -> N
     assert (response.outcome, response.run) == ("overlap", driver.run(0))
     assert driver.finish(older)
     assert driver.claim(1, takeover_of=1).outcome == "won"
-
-
-@pytest.mark.parametrize("end", ["finished", "dead", "released"])
-def test_older_slot_is_superseded_after_a_newer_run_started(driver: StoreDriver, end: str) -> None:
-    driver.clock.advance(10)
-    newer = driver.win(10)
-    if end == "finished":
-        driver.finish(newer)
-    elif end == "dead":
-        driver.expire(newer)
-    else:
-        driver.release(newer)
-    with driver.assert_unchanged():
-        response = driver.claim(0)
-    assert (response.outcome, response.run) == ("superseded", None)
 
 
 def test_overlap_allow_permits_starts_out_of_order(driver: StoreDriver) -> None:

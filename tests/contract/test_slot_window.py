@@ -69,17 +69,6 @@ def test_trim_watermark_survives_setting_the_clock_back(driver: StoreDriver) -> 
     assert driver.claim(3600 - 4.5).outcome == "superseded"
 
 
-@pytest.mark.parametrize("max_late", [0, 60, 300.5])
-@pytest.mark.parametrize("offset_ms", [-3000, 0, 1, 3000])
-def test_claim_is_late_after_max_late_plus_ten_seconds(driver: StoreDriver, max_late: float, offset_ms: int) -> None:
-    edge = timedelta(seconds=max_late + 10)
-    driver.set_now(driver.base + edge + ms(offset_ms))
-    response = driver.claim(0, max_late=max_late)
-    late = response.now - driver.base > edge
-    assert response.outcome == ("late" if late else "won")
-    assert (response.run is None) == late == (driver.store.get(JOB, driver.base) is None)
-
-
 def test_lateness_depends_on_max_late_and_not_on_keep(driver: StoreDriver) -> None:
     driver.clock.advance(200)
     assert driver.claim(0, max_late=60, keep=300).outcome == "late"

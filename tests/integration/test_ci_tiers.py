@@ -19,6 +19,7 @@ STORES_AND_FRAMEWORKS = (
     "tests/integration/postgres/",
     "tests/integration/redis/",
     "tests/integration/sqlite/",
+    "tests/lease_rules/",
 )
 
 

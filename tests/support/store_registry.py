@@ -44,6 +44,9 @@ class StoreUnderTest:
     connect: Callable[[str], Store]
 
 
+CONTRACT_FOLDERS = ("contract", "lease_rules")
+
+
 @dataclass(frozen=True)
 class StoreKind:
     """A registered store.
@@ -51,16 +54,16 @@ class StoreKind:
     Attributes:
         factory: Takes an empty folder and yields the store. It skips the test if the server is not installed.
         server: Whether the store needs a server, in which case its tests are marked `system`.
-        folder: If set, only tests in this folder use the store.
+        contract_only: Whether only the tests in `CONTRACT_FOLDERS` use the store.
     """
 
     factory: Callable[[Path], AbstractContextManager[StoreUnderTest]]
     server: bool = False
-    folder: str = ""
+    contract_only: bool = False
 
     def applies_to(self, test: Path) -> bool:
         """Return whether the tests in this file use the store."""
-        return not self.folder or self.folder in test.parts
+        return not self.contract_only or test.parent.name in CONTRACT_FOLDERS
 
 
 class ManualClock:
@@ -138,7 +141,7 @@ def postgres(folder: Path) -> Iterator[StoreUnderTest]:
         yield under_test
 
 
-def _on_redis(name: str, folder: str = "") -> StoreKind:
+def _on_redis(name: str, *, contract_only: bool = False) -> StoreKind:
     """Describe a RedisStore on the named kind of server."""
 
     def factory(folder: Path) -> AbstractContextManager[StoreUnderTest]:
@@ -146,20 +149,20 @@ def _on_redis(name: str, folder: str = "") -> StoreKind:
 
         return redis_contract.under_test(name)
 
-    return StoreKind(factory, server=True, folder=folder)
+    return StoreKind(factory, server=True, contract_only=contract_only)
 
 
 STORES: dict[str, StoreKind] = {
     "memory": StoreKind(memory),
     "sqlite": StoreKind(sqlite),
-    "custom": StoreKind(custom, folder="contract"),
+    "custom": StoreKind(custom, contract_only=True),
     "redis": _on_redis("redis"),
     "valkey": _on_redis("valkey"),
     "redis-cluster": _on_redis("redis-cluster"),
-    "redis-oldest": _on_redis("redis-oldest", "contract"),
-    "redis-newest": _on_redis("redis-newest", "contract"),
-    "redis-no-null": _on_redis("redis-no-null", "contract"),
-    "redis-no-null-members": _on_redis("redis-no-null-members", "contract"),
+    "redis-oldest": _on_redis("redis-oldest", contract_only=True),
+    "redis-newest": _on_redis("redis-newest", contract_only=True),
+    "redis-no-null": _on_redis("redis-no-null", contract_only=True),
+    "redis-no-null-members": _on_redis("redis-no-null-members", contract_only=True),
     "postgres": StoreKind(postgres, server=True),
 }
 

@@ -1,8 +1,8 @@
 """Incidents in which the runner of one run is killed, frozen or stopped, mostly just before the job's next slot.
 
 The backups have free threads and reach the store. So within two heartbeats of the end of the lease, the run's next
-attempt or a newer run must start. But if a slot became due between the end of the lease and the start of the backups, the
-rule for a start applies: they must leave the run, and a newer run must replace it.
+attempt or a newer run must start. But if a slot became due between the end of the lease and the start of the
+backups, the rule for a start applies: they must leave the run, and a newer run must replace it.
 
 A slot that became due during the lease permits either result. See `tests/lease_rules/test_exceptions.py`.
 

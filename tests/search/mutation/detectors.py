@@ -177,3 +177,10 @@ class FailingTest:
         print(output)
         # A bug with a syntax error would raise another exception, which proves nothing.
         return "1 failed" in output and (": AssertionError" in output or ": Failed" in output)
+
+
+class LeaseRules(FailingTest):
+    """An assertion fails in the tests of the lease rules, without the help of any other folder."""
+
+    def __init__(self, store="memory"):
+        super().__init__("lease_rules", store)

@@ -22,11 +22,6 @@ def test_defaults():
     assert (options.history_size, options.max_runtime_ms, options.around) == (100, None, None)
 
 
-@pytest.mark.parametrize(("lease", "heartbeat_ms"), [(30, 5_000), (600, 5_000), (12, 2_000), (0.6, 100), (0.01, 1)])
-def test_default_heartbeat_depends_on_the_lease(lease: float, heartbeat_ms: int):
-    assert job_options({"lease": lease}).heartbeat_ms == heartbeat_ms
-
-
 @pytest.mark.parametrize(
     ("jitter", "gap_ms", "expected_ms"),
     [

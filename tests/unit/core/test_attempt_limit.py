@@ -47,14 +47,3 @@ def test_attempt_aborted_as_unreachable_counts_but_keeps_its_checkpoint():
     assert a.summary(*END_EVENTS) == [("lost", "unreachable")]
     record = a.attempt().record
     assert (record.reason, record.handovers, record.resume_checkpoint) == ("takeover", 0, "7")
-
-
-def test_hand_overs_by_stop_do_not_count():
-    world = World()
-    world.work = lambda instance, attempt: Work(600_000, abort_delay_ms=10)
-    for name in "abcd":
-        instance = world.instance(spec(every=3_600, max_attempts=1), name=name)
-        world.advance(1_000)
-        instance.stop()
-        world.advance(1_000)
-        assert len(instance.events("start")) == 1

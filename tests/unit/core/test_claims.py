@@ -81,22 +81,6 @@ def test_run_in_the_future_does_not_hide_a_busy_skip():
     assert {event.reason for event in busy.events("skip")} == {"busy"}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("catch_up", [0, 300])
-def test_claim_that_is_delayed_on_its_way_starts_nothing(catch_up):
-    world = World()
-    a = world.instance(spec(every=600, catch_up=catch_up))
-    world.advance(601_000)
-    world.inject(Delivery(out_ms=75_000), "claim", times=1)
-    world.advance(680_000)
-    slot_ms = START_MS + 1_200_000
-    events = [(event.name, event.reason) for event in a.events("start", "skip") if event.slot_ms == slot_ms]
-    assert events == [("start", "catch-up") if catch_up else ("skip", "late")]
-    assert [entry[:3] for entry in world.metadata().get("lost", [])] == (
-        [] if catch_up else [[slot_ms, slot_ms, "late"]]
-    )
-
-
 def test_slot_older_than_a_run_started_elsewhere_is_skipped_as_superseded():
     world = World()
     a = world.instance(without_catch_up(jitter=2), share=1.0)

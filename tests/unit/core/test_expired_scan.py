@@ -1,7 +1,6 @@
 """The periodic scan that finds dead runs."""
 
 import collections
-import itertools
 
 import pytest
 
@@ -10,7 +9,6 @@ from leaselib._model.requests import ScanExpired
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
-    LEASE_MS,
     TAKEOVER_BOUND_MS,
     create_dead_run,
     hourly,
@@ -19,18 +17,6 @@ from tests.support.core_scenarios import (
     without_catch_up,
 )
 from tests.support.harness import START_MS, Work, World, spec
-from tests.support.tiers import slow_except
-
-
-@pytest.mark.parametrize("seed", slow_except(range(5), 0))
-def test_scans_are_one_to_two_heartbeats_apart(seed: int):
-    world, _, _ = runner_and_backup(share=None, seed=seed)
-    world.advance(200_000)
-    scans = [request.sent_ms for request in world.sent("scan", "b")]
-    gaps = [later - earlier for earlier, later in itertools.pairwise(scans)]
-    assert len(gaps) > 15
-    assert all(HEARTBEAT_MS <= gap <= 2 * HEARTBEAT_MS for gap in gaps)
-    assert len(set(gaps)) > 10, "the times are random"
 
 
 @pytest.mark.slow
@@ -71,16 +57,6 @@ def test_finished_run_is_no_longer_watched():
     assert (b.coordinator.backups_held(), b.watched) == (1, [START_MS])
     world.advance(20_000 + 2 * HEARTBEAT_MS)
     assert (b.coordinator.backups_held(), b.watched) == (0, [])
-
-
-def test_dead_run_is_taken_over_within_a_lease_and_two_heartbeats():
-    world, a, b = runner_and_backup(share=1.0)
-    world.advance(12_000)
-    last_ms = world.sent("heartbeat", "a")[-1].sent_ms
-    a.kill()
-    world.advance(TAKEOVER_BOUND_MS)
-    assert b.summary("start") == [("start", "takeover")]
-    assert last_ms + LEASE_MS <= b.emitted[-1][0] <= last_ms + TAKEOVER_BOUND_MS
 
 
 @pytest.mark.parametrize("own", [0, 1, 3])

@@ -10,7 +10,6 @@ from tests.support.core_scenarios import (
     END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
-    heartbeat_times,
     locked,
     running_attempt,
 )
@@ -21,22 +20,6 @@ def test_max_runtime_aborts_without_waiting_for_a_heartbeat():
     world, a, _ = running_attempt(max_runtime=3)
     world.advance(60_000)
     assert list(a.signals.values()) == [(START_MS + 3_000, "timeout")]
-
-
-@pytest.mark.parametrize("policy", ["abort", "continue"])
-def test_handler_that_ignores_its_timeout_loses_the_run_after_one_lease(policy: str):
-    world, a, attempt = running_attempt(max_runtime=10, on_store_loss=policy)
-    b = world.instance(spec(every=3_600), name="b")
-    world.advance(10_000 + LEASE_MS - 1)
-    assert (a.summary("lost"), heartbeat_times(world)[-1]) == ([], 35_000)
-    a.decide(lambda now_ms: attempt.set_checkpoint("1", now_ms, flush=False))
-    world.advance(1)
-    assert a.summary("lost") == [("lost", "timeout")]
-    a.decide(lambda now_ms: attempt.set_checkpoint("2", now_ms, flush=True))
-    world.advance(LEASE_MS + 2 * HEARTBEAT_MS)
-    assert b.summary("start") == [("start", "takeover")]
-    assert a.summary("store_error", *END_EVENTS) == [("lost", "timeout")]
-    assert list(a.signals.values()) == [(START_MS + 10_000, "timeout")]
 
 
 @pytest.mark.parametrize(("others", "reported"), [(0, ("success", None)), (1, ("lost", "timeout"))])

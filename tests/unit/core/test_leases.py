@@ -3,41 +3,17 @@
 import pytest
 
 from leaselib._core.attempts.leases import STALLED
-from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (
     DEADLINE_MS,
     END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
-    heartbeat_times,
     running_attempt,
     set_checkpoint,
     store_events,
 )
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
-
-
-def test_heartbeat_interval_counts_from_send_time():
-    world, _, _ = running_attempt()
-    world.inject(Delivery(back_ms=3_000))
-    world.advance(21_000)
-    assert heartbeat_times(world) == [5_000, 10_000, 15_000, 20_000]
-
-
-@pytest.mark.parametrize(
-    ("lease", "heartbeat", "deadline_ms"), [(30, 5, 25_000), (30, 14, 22_500), (0.4, 0.1, 300), (10, 1, 9_000)]
-)
-def test_disconnected_runner_is_aborted_before_its_lease_can_expire(lease: float, heartbeat: float, deadline_ms: int):
-    """The margin is one heartbeat or a quarter of the lease, whichever is shorter."""
-    world, a, attempt = running_attempt(lease=lease, heartbeat=heartbeat)
-    world.cut()
-    world.advance(deadline_ms - 1)
-    assert (a.signals, attempt.is_expired(a.boot_ms)) == ({}, False)
-    assert attempt.is_expired(a.boot_ms + 1), "expiry must not depend on the heartbeat thread"
-    world.advance(60_000)
-    assert list(a.signals.values()) == [(START_MS + deadline_ms, "unreachable")]
-    assert a.summary("lost") == [("lost", "unreachable")]
 
 
 @pytest.mark.parametrize(
@@ -65,18 +41,6 @@ def test_disconnected_runner_stops_before_the_takeover():
     ((stopped_ms, _),) = a.signals.values()
     assert stopped_ms == START_MS + 10_000 + DEADLINE_MS
     assert next(at for at, event in b.emitted if event.name == "start") >= START_MS + 10_000 + LEASE_MS
-
-
-@pytest.mark.parametrize("policy", ["abort", "continue"])
-def test_refused_heartbeat_emits_lost_immediately_and_once(policy: str):
-    world, a, attempt = running_attempt(Work(600_000, abort_delay_ms=1_000), on_store_loss=policy)
-    world.store.release("job", from_ms(START_MS), attempt.record.token)
-    world.advance(HEARTBEAT_MS)
-    assert list(a.signals.values()) == [(START_MS + HEARTBEAT_MS, "refused")]
-    world.inject(Delivery(out_ms=60_000))  # Keep the instance from taking the run over again.
-    world.advance(20_000)
-    assert a.summary(*END_EVENTS) == [("lost", "refused")]
-    assert world.sent("finish") == []
 
 
 def test_heartbeat_accepted_after_the_deadline_renews_the_lease():

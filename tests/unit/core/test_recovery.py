@@ -9,49 +9,6 @@ from tests.support.core_scenarios import ACTION_POLL_MS, LEASE_MS, create_dead_r
 from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
-def test_live_run_is_watched_and_taken_over_after_its_lease():
-    world = World()
-    create_dead_run(world)
-    world.advance(1_000)
-    a = world.instance(spec(every=600))
-    world.advance(1)
-    assert (a.watched, world.sent("claim")) == ([START_MS], [])
-    world.advance(LEASE_MS + 10_000)
-    assert world.run(START_MS).attempt == 2
-    assert a.summary("start") == [("start", "takeover")]
-
-
-def test_latest_dead_run_is_taken_over_within_the_jitter():
-    world = World()
-    create_dead_run(world)
-    world.advance(LEASE_MS + 5_000)
-    a = world.instance(spec(jitter=2), share=1.0)
-    world.advance(1_999)
-    assert a.events("start") == []
-    world.advance(1)
-    assert a.summary("start") == [("start", "takeover")]
-
-
-def test_released_run_is_taken_over_immediately():
-    world = World()
-    create_dead_run(world)
-    assert world.store.release("job", from_ms(START_MS), f"dead-{START_MS}")
-    a = world.instance(spec())
-    world.advance(0)
-    assert a.summary("start") == [("start", "hand-over")]
-
-
-def test_dead_run_is_not_taken_over_if_a_newer_slot_is_due():
-    world = World()
-    create_dead_run(world)
-    world.advance(61_000)
-    a = world.instance(spec(catch_up=0))
-    world.advance(50_000)
-    assert (world.sent("claim"), a.watched) == ([], [])
-    world.advance(10_000)
-    assert a.summary("start", "interrupted") == [("interrupted", "superseded"), ("start", "scheduled")]
-
-
 def test_dead_run_in_the_future_does_not_hide_the_latest_run():
     """The store's clock has been set back."""
     world = World()
@@ -80,16 +37,6 @@ def test_overlap_in_the_future_does_not_prevent_catch_up():
     assert [(event.slot_ms, event.reason) for event in a.events("start")] == [(START_MS, "catch-up")]
 
 
-@pytest.mark.parametrize(("age_ms", "caught"), [(299_999, True), (300_000, False)])
-def test_latest_slot_is_caught_up_only_within_the_catch_up_window(age_ms: int, caught: bool):
-    world = World()
-    world.advance(3_600_000 + age_ms)
-    a = world.instance(spec(every=1_800))
-    world.advance(1)
-    expected = [(START_MS + 3_600_000, "catch-up")] if caught else []
-    assert [(event.slot_ms, event.reason) for event in a.events("start")] == expected
-
-
 def test_catch_up_zero_disables_catch_up():
     world = World()
     a = world.instance(spec(catch_up=0))
@@ -111,24 +58,6 @@ def test_manual_run_does_not_replace_a_catch_up():
     assert [(event.slot_ms, event.reason) for event in b.events("start")] == [(START_MS, "catch-up")]
 
 
-@pytest.mark.parametrize("share", [0.0, 0.25, 1.0])
-def test_catch_up_is_delayed_by_jitter(share: float):
-    world = World()
-    world.advance(10_000)
-    a = world.instance(spec(jitter=2), share=share)
-    world.advance(2_000)
-    assert [at - START_MS for at, e in a.emitted if e.name == "start"] == [10_000 + round(2_000 * share)]
-
-
-def test_instance_that_loses_a_catch_up_becomes_its_backup():
-    world = World()
-    world.work = lambda instance, attempt: Work(20_000)
-    world.advance(10_000)
-    a, b = (world.instance(spec(every=600), name=name) for name in "ab")
-    world.advance(10)
-    assert (len(a.coordinator.attempts), b.watched) == (1, [START_MS])
-
-
 def test_job_added_after_startup_is_caught_up():
     world = World()
     a = world.instance()
@@ -148,17 +77,6 @@ def test_job_states_are_loaded_in_groups_without_removed_jobs():
     world.advance(1_000)
     assert sorted(map(len, world.loads())) == [1, 500]
     assert all(job.next_claim for job in a.coordinator.jobs.values())
-
-
-@pytest.mark.parametrize("before_ms", [50, 300, 900])
-@pytest.mark.parametrize("jitter", [0, 1], ids=["at once", "with jitter"])
-def test_catch_up_at_startup_yields_to_an_imminent_slot(before_ms: int, jitter: float):
-    world = World()
-    world.work = lambda instance, attempt: Work(5_000)
-    world.advance(60_000 - before_ms)
-    a = world.instance(spec(jitter=jitter))
-    world.advance(10_000)
-    assert [(event.name, event.slot_ms) for event in a.events("start", "skip")] == [("start", START_MS + 60_000)]
 
 
 @pytest.mark.parametrize("how", ["paused", "cut off"])

@@ -70,16 +70,6 @@ def test_hand_over_during_the_catch_up_jitter_of_the_new_instance_resumes():
     assert b.summary() == [("skip", "overlap"), ("start", "hand-over")]
 
 
-def test_slot_due_after_the_hand_over_replaces_the_run():
-    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=10), every=60)
-    world.advance(59_000)
-    a.stop()
-    world.advance(2_000)
-    b = world.instance(spec(), name="b")
-    world.advance(0)
-    assert b.summary() == [("interrupted", "superseded"), ("start", "catch-up")]
-
-
 def test_restart_soon_closes_the_older_of_two_concurrent_runs():
     """Only the newer run can continue, and the older one must not look unfinished until the next slot."""
     world, a, _ = running_attempt(Work(600_000, abort_delay_ms=10), every=120, overlap="allow")

@@ -11,15 +11,6 @@ from tests.support.harness import START_MS, JobSpec, Work, World, lost_response,
 
 
 @pytest.mark.slow
-def test_each_slot_runs_once_among_three_instances():
-    world = World()
-    instances = [world.instance(without_catch_up(jitter=1), name=name, share=None) for name in "abc"]
-    world.advance(601_000)
-    slots = sorted(event.slot_ms for instance in instances for event in instance.events("success"))
-    assert slots == [START_MS + n * 60_000 for n in range(1, 11)]
-
-
-@pytest.mark.slow
 def test_same_seed_gives_the_same_history():
     def history(seed: int) -> list[tuple[int, str, str]]:
         world = World(seed)

@@ -3,6 +3,7 @@
 from tests.search.mutation.bugs import (  # noqa: F401
     core,
     later_tries,
+    lease_rules,
     operations,
     rules,
     runtime,

@@ -1,6 +1,6 @@
 """Deliberate bugs in the Lua and SQL code, which mutmut cannot mutate."""
 
-from tests.search.mutation.detectors import FailingTest, SeededCoreOnStore, Stress
+from tests.search.mutation.detectors import FailingTest, LeaseRules, SeededCoreOnStore, Stress
 from tests.search.mutation.table import bug, edit, edit_source
 
 edit(
@@ -8,28 +8,28 @@ edit(
     "lua",
     "run.token ~= token or not is_held(run)",
     "not is_held(run)",
-    FailingTest("contract/test_heartbeat_finish_release.py", "redis"),
+    LeaseRules("redis"),
 )
 edit(
     "lua_takes_over_a_live_lease",
     "lua",
     "if is_live(run) then return 'running', run end",
     "",
-    FailingTest("contract/test_claim.py", "redis"),
+    LeaseRules("redis"),
 )
 edit(
     "lua_allows_one_attempt_too_many",
     "lua",
     ">= request.max_attempts",
     "> request.max_attempts",
-    FailingTest("contract/test_attempts.py", "redis"),
+    LeaseRules("redis"),
 )
 edit(
     "lua_ignores_overlaps",
     "lua",
     "find_blocking_run(snapshot.running, request)",
     "nil",
-    FailingTest("contract/test_overlap.py", "redis"),
+    LeaseRules("redis"),
 )
 edit(
     "lua_ignores_the_version_of_a_stored_job",
@@ -66,21 +66,21 @@ edit(
     "sql",
     "r.token = p_token AND r.status = 'running' AND NOT r.released",
     "r.token = p_token AND r.status = 'running'",
-    FailingTest("contract/test_heartbeat_finish_release.py", "postgres"),
+    LeaseRules("postgres"),
 )
 edit(
     "sql_ignores_the_token",
     "sql",
     "r.token = p_token",
     "true",
-    FailingTest("contract/test_heartbeat_finish_release.py", "postgres"),
+    LeaseRules("postgres"),
 )
 edit(
     "sql_counts_hand_overs_as_attempts",
     "sql",
     "run.attempt - run.handovers >=",
     "run.attempt >=",
-    FailingTest("contract/test_attempts.py", "postgres"),
+    LeaseRules("postgres"),
 )
 edit(
     "sql_ignores_the_version",
@@ -94,7 +94,7 @@ edit(
     "sql",
     "c_late_tolerance_ms THEN 'late'",
     "c_late_tolerance_ms THEN 'start_run'",
-    FailingTest("contract/test_slot_window.py", "postgres"),
+    LeaseRules("postgres"),
 )
 
 

@@ -1,0 +1,116 @@
+"""Backups: the other instances watch a run, and one of them takes it over soon after its lease has expired."""
+
+import itertools
+import statistics
+from datetime import timedelta
+
+import pytest
+
+from leaselib._model.views import Attempt, Run
+from tests.contract.store_driver import JOB, StoreDriver, reported_run
+from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE
+from tests.support.core_scenarios import (
+    HEARTBEAT_MS,
+    LEASE_MS,
+    TAKEOVER_BOUND_MS,
+    hourly,
+    runner_and_backup,
+    without_catch_up,
+)
+from tests.support.tiers import slow_except
+
+
+@pytest.mark.parametrize("seed", slow_except(range(5), 0))
+def test_backup_checks_at_random_every_one_to_two_heartbeats(seed: int):
+    world, _, _ = runner_and_backup(share=None, seed=seed)
+    world.advance(200_000)
+    scans = [request.sent_ms for request in world.sent("scan", "b")]
+    gaps = [later - earlier for earlier, later in itertools.pairwise(scans)]
+    assert len(gaps) > 15
+    assert all(HEARTBEAT_MS <= gap <= 2 * HEARTBEAT_MS for gap in gaps)
+    assert len(set(gaps)) > 10, "the times are random"
+
+
+def test_takeover_starts_the_next_attempt(driver: StoreDriver) -> None:
+    first = reported_run(driver.win(0, token="t1", runner="api-1", lease=30))
+    driver.clock.advance(60)
+    response = driver.claim(0, token="t2", runner="api-2", lease=20, takeover_of=1, reason="scheduled")
+    now = response.now
+    fence = reported_run(response).fence
+    assert response.run == driver.run()
+    assert response.run == Run(
+        job=JOB,
+        slot=driver.base,
+        status="running",
+        attempt=2,
+        handovers=0,
+        token="t2",
+        runner="api-2",
+        fence=fence,
+        lease=20.0,
+        lease_end=now + timedelta(seconds=20),
+        released=False,
+        reason="takeover",
+        started_at=now,
+        ended_at=None,
+        error=None,
+        checkpoint=None,
+        attempts=(
+            Attempt(1, "api-1", first.started_at, first.lease_end, "expired"),
+            Attempt(2, "api-2", now, None, None),
+        ),
+    )
+    assert fence > first.fence
+
+
+def test_only_the_first_takeover_claim_wins(driver: StoreDriver) -> None:
+    driver.expire(driver.win())
+    driver.win(takeover_of=1)
+    response = driver.claim(takeover_of=1)
+    assert (response.outcome, reported_run(response).attempt) == ("running", 2)
+
+
+def test_losing_backup_watches_the_new_attempt():
+    world, a, b = runner_and_backup()
+    c = world.instance(hourly(), name="c", share=0.9)
+    world.advance(1_000)
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    runner, backup = (b, c) if b.coordinator.attempts else (c, b)
+    assert runner.attempt().record.attempt == 2
+    runner.kill()
+    world.advance(TAKEOVER_BOUND_MS + HEARTBEAT_MS)
+    assert backup.attempt().record.attempt == 3
+
+
+def test_dead_run_is_taken_over_within_a_lease_and_two_heartbeats():
+    world, a, b = runner_and_backup(share=1.0)
+    world.advance(12_000)
+    last_ms = world.sent("heartbeat", "a")[-1].sent_ms
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert b.summary("start") == [("start", "takeover")]
+    assert last_ms + LEASE_MS <= b.emitted[-1][0] <= last_ms + TAKEOVER_BOUND_MS
+
+
+@pytest.mark.parametrize("added_at", [30.5, 33, 35])
+def test_adding_another_job_does_not_delay_a_takeover(job, added_at):
+    job.start_first_run(backups=1).kill()
+    job.advance_to(added_at)
+    _, backup = job.world.instances.values()
+    backup.add(without_catch_up("other", every=HOUR, lease=27))
+    job.advance_to(LEASE + 2 * HEARTBEAT)
+    assert job.starts() == [(0, "scheduled"), (0, "takeover")]
+
+
+def test_takeover_typically_follows_a_crash_by_about_one_lease(job):
+    job.start_first_run(max_attempts=10)
+    delays = []
+    for seconds_alive in range(1, 7):
+        job.start_instance(share=None)
+        job.advance(seconds_alive)
+        crash = job.now
+        job.runner().kill()
+        job.expect_takeover()
+        delays.append(job.start_times()[-1] - crash)
+    assert statistics.mean(delays) == pytest.approx(LEASE, abs=HEARTBEAT)

@@ -1,0 +1,47 @@
+"""A dead run and the next slot: once the lease has ended, the first claim to reach the store decides."""
+
+import pytest
+
+from tests.contract.store_driver import StoreDriver
+from tests.support.core_scenarios import takeover_times
+from tests.support.harness import START_MS, Work, World, spec
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_slot_during_the_lease_is_skipped_and_the_old_run_continues(job, fault):
+    job.start_first_run(every=60, backups=1)
+    job.end_lease_at(70, fault)
+    job.expect_takeover()
+    assert (job.overlaps(), job.run(60)) == ([60], None)
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_backup_that_checks_before_the_slot_takes_over_and_the_slot_is_skipped(job, fault):
+    job.start_first_run(every=60, backups=1)
+    job.end_lease_at(45, fault)
+    job.expect_takeover()
+    job.advance_to(70)
+    assert (job.overlaps(), job.run(60)) == ([60], None)
+
+
+def test_slot_that_is_claimed_before_a_backup_checks_replaces_the_dead_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(heartbeat=14), name="a")
+    world.advance(0)
+    b = world.instance(spec(heartbeat=14), name="b", share=1.0)  # It scans at 28 s, 56 s and 84 s.
+    world.advance(29_000)
+    a.kill()  # its lease ends at 58 s
+    world.advance(31_000)
+    assert b.summary("interrupted", "start") == [("interrupted", "superseded"), ("start", "scheduled")]
+    world.advance(60_000)
+    assert len(b.events("interrupted")) == 1
+    assert max(takeover_times(world)) < START_MS + 60_000
+
+
+def test_old_run_is_never_retried_after_a_newer_one(driver: StoreDriver) -> None:
+    old = driver.win(0, overlap="allow")
+    driver.clock.advance(5)
+    driver.complete(5, overlap="allow")
+    driver.expire(old)
+    assert driver.claim(0, takeover_of=1).outcome == "interrupted"

@@ -1,0 +1,67 @@
+"""Hand-over: an instance that stops releases its runs, so that a backup need not wait for their leases."""
+
+from leaselib._util.clock import from_ms
+from tests.contract.run_states import State, expired, in_states, live
+from tests.contract.store_driver import StoreDriver
+from tests.lease_rules.one_job import HEARTBEAT, LEASE
+from tests.support.core_scenarios import HEARTBEAT_MS, runner_and_backup
+from tests.support.harness import START_MS, Work
+
+
+@in_states(live, expired)
+def test_release_ends_the_lease_immediately(driver: StoreDriver, state: State) -> None:
+    response = state(driver)
+    before = driver.store.now()
+    old = driver.run()
+    assert driver.release(response)
+    after = driver.store.now()
+    run = driver.run()
+    assert before <= run.lease_end <= after
+    assert (run.status, run.released, run.handovers, run.ended_at) == ("running", True, 1, None)
+    unchanged_fields = [name for name in old.__slots__ if name not in ("lease_end", "released", "handovers")]
+    assert [getattr(run, name) for name in unchanged_fields] == [getattr(old, name) for name in unchanged_fields]
+
+
+def test_released_lease_cannot_be_renewed_or_finished(driver: StoreDriver) -> None:
+    response = driver.win()
+    assert driver.release(response)
+    with driver.assert_unchanged():
+        assert not driver.heartbeat(response)
+        assert not driver.finish(response)
+    assert driver.win(takeover_of=1).outcome == "won"
+
+
+def test_released_run_is_taken_over_within_two_heartbeats():
+    world, a, b = runner_and_backup()
+    a.kill()
+    world.store.release("job", from_ms(START_MS), world.sent("claim", "a")[0].token)
+    world.advance(2 * HEARTBEAT_MS)
+    assert b.summary("start") == [("start", "hand-over")]
+
+
+def test_handler_that_raises_after_the_stop_signal_is_handed_over(job):
+    job.work = Work(600_000, abort_delay_ms=3_000)
+    runner = job.start_first_run(backups=1)
+    runner.stop()
+    job.advance_to(3)
+    assert [event.handed_over for event in runner.events("interrupted")] == [True]
+    job.advance(2 * HEARTBEAT)
+    assert job.starts() == [(0, "scheduled"), (0, "hand-over")]
+
+
+def test_handler_that_returns_after_the_stop_signal_succeeds(job):
+    job.work = Work(3_000)
+    job.start_first_run(backups=1).stop()
+    job.advance(2 * LEASE)
+    assert (job.run().status, job.starts()) == ("success", [(0, "scheduled")])
+
+
+def test_handler_that_outlasts_the_stop_timeout_is_taken_over_when_its_lease_expires(job):
+    job.work = Work(600_000)
+    runner = job.start_first_run(backups=1)
+    runner.stop()
+    job.advance_to(12)
+    runner.abandon()
+    assert job.lease_end() == 10 + LEASE
+    job.expect_takeover()
+    assert job.run().handovers == 0

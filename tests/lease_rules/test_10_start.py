@@ -1,0 +1,145 @@
+"""A start: the instance first recovers unfinished runs, and then catches up on the latest missed slot."""
+
+import pytest
+
+from leaselib._util.clock import from_ms
+from tests.lease_rules.one_job import HOUR
+from tests.support.core_scenarios import LEASE_MS, create_dead_run, running_attempt
+from tests.support.harness import START_MS, Work, World, spec
+
+# Unfinished runs
+
+
+def test_start_makes_the_instance_a_backup_of_a_live_run():
+    world = World()
+    create_dead_run(world)
+    world.advance(1_000)
+    a = world.instance(spec(every=600))
+    world.advance(1)
+    assert (a.watched, world.sent("claim")) == ([START_MS], [])
+    world.advance(LEASE_MS + 10_000)
+    assert world.run(START_MS).attempt == 2
+    assert a.summary("start") == [("start", "takeover")]
+
+
+def test_start_takes_over_a_dead_run_that_is_still_the_latest():
+    world = World()
+    create_dead_run(world)
+    world.advance(LEASE_MS + 5_000)
+    a = world.instance(spec(jitter=2), share=1.0)
+    world.advance(1_999)
+    assert a.events("start") == []
+    world.advance(1)
+    assert a.summary("start") == [("start", "takeover")]
+
+
+def test_start_takes_over_a_released_run_that_is_still_the_latest():
+    world = World()
+    create_dead_run(world)
+    assert world.store.release("job", from_ms(START_MS), f"dead-{START_MS}")
+    a = world.instance(spec())
+    world.advance(0)
+    assert a.summary("start") == [("start", "hand-over")]
+
+
+def test_start_leaves_a_dead_run_if_a_newer_slot_is_due():
+    world = World()
+    create_dead_run(world)
+    world.advance(61_000)
+    a = world.instance(spec(catch_up=0))
+    world.advance(50_000)
+    assert (world.sent("claim"), a.watched) == ([], [])
+    world.advance(10_000)
+    assert a.summary("start", "interrupted") == [("interrupted", "superseded"), ("start", "scheduled")]
+
+
+def test_catch_up_of_the_newer_slot_replaces_the_dead_run():
+    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=10), every=60)
+    world.advance(59_000)
+    a.stop()
+    world.advance(2_000)
+    b = world.instance(spec(), name="b")
+    world.advance(0)
+    assert b.summary() == [("interrupted", "superseded"), ("start", "catch-up")]
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_restart_shortly_before_the_next_slot_continues_the_run(job, fault):
+    job.start_first_run(every=120, catch_up=0)
+    job.end_lease_at(110, fault)
+    job.advance_to(115)
+    job.start_instance()
+    job.advance_to(125)
+    assert (job.run().attempt, job.overlaps()) == (2, [120])
+
+
+@pytest.mark.parametrize("restart", [121, 135, 180])
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_restart_after_the_next_slot_leaves_the_run_however_recently_it_died(job, fault, restart):
+    job.start_first_run(every=120, catch_up=0)
+    job.end_lease_at(110, fault)
+    job.advance_to(restart)
+    job.start_instance()
+    job.advance_to(240)
+    assert (job.run().status, job.run().attempt) == ("interrupted", 1)
+
+
+def test_dead_run_is_not_resumed_while_the_newer_slot_waits_out_its_jitter(job):
+    job.start_first_run(every=120, jitter=30)
+    job.end_lease_at(110, "kill")
+    job.advance_to(121)
+    job.start_instance(share=1.0)
+    job.advance(31)
+    assert [slot for slot, _ in job.starts()] == [0, 120]
+
+
+# A missed slot
+
+
+def test_only_the_latest_missed_slot_is_caught_up(job):
+    job.work = Work()
+    job.start_first_run(every=60).kill()
+    job.advance_to(HOUR + 20)
+    job.start_instance()
+    job.start_instance()
+    job.advance(30)
+    assert job.starts() == [(0, "scheduled"), (HOUR, "catch-up")]
+
+
+@pytest.mark.parametrize(("age_ms", "caught"), [(299_999, True), (300_000, False)])
+def test_latest_slot_is_caught_up_only_within_the_catch_up_window(age_ms: int, caught: bool):
+    world = World()
+    world.advance(3_600_000 + age_ms)
+    a = world.instance(spec(every=1_800))
+    world.advance(1)
+    expected = [(START_MS + 3_600_000, "catch-up")] if caught else []
+    assert [(event.slot_ms, event.reason) for event in a.events("start")] == expected
+
+
+@pytest.mark.parametrize("work_ms", [1_000, 70_000], ids=["it ran", "it overlapped"])
+def test_slot_that_was_claimed_is_not_caught_up(job, work_ms):
+    job.work = Work(work_ms)
+    runner = job.start_first_run(every=60)
+    job.advance_to(80)
+    runner.kill()
+    restarted = job.start_instance()
+    job.advance(30)
+    assert restarted.events("start") == []
+
+
+@pytest.mark.parametrize("share", [0.0, 0.25, 1.0])
+def test_catch_up_is_delayed_by_jitter(share: float):
+    world = World()
+    world.advance(10_000)
+    a = world.instance(spec(jitter=2), share=share)
+    world.advance(2_000)
+    assert [at - START_MS for at, e in a.emitted if e.name == "start"] == [10_000 + round(2_000 * share)]
+
+
+def test_instance_that_loses_a_catch_up_becomes_its_backup():
+    world = World()
+    world.work = lambda instance, attempt: Work(20_000)
+    world.advance(10_000)
+    a, b = (world.instance(spec(every=600), name=name) for name in "ab")
+    world.advance(10)
+    assert (len(a.coordinator.attempts), b.watched) == (1, [START_MS])

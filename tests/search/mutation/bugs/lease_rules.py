@@ -1,0 +1,61 @@
+"""Deliberate bugs that `tests/lease_rules` must notice by itself. `servers` has those in Lua and SQL."""
+
+from tests.search.mutation.detectors import LeaseRules
+from tests.search.mutation.table import edit
+
+edit(
+    "scan_resumes_a_run_that_the_start_has_left",
+    "_core.jobs.planning:_is_left_at_start",
+    "return was_dead_at_start and not plan.takeovers",
+    "return False",
+    LeaseRules(),
+)
+edit(
+    "start_resumes_every_dead_run",
+    "_core.planner:_Planner._take_over_or_replace",
+    "if was_dead_at_latest_slot and",
+    "if False and",
+    LeaseRules(),
+)
+edit(
+    "backups_wait_up_to_three_heartbeats",
+    "_core.shard:ShardState.backup_delay_ms",
+    "2 * heartbeat_ms",
+    "3 * heartbeat_ms",
+    LeaseRules(),
+)
+edit(
+    "heartbeat_may_be_half_of_the_lease",
+    "_config.options:job_options",
+    "heartbeat_ms * 2 >= lease_ms",
+    "heartbeat_ms * 2 > lease_ms",
+    LeaseRules(),
+)
+edit(
+    "heartbeat_adds_to_the_old_lease_end",
+    "_model.rules.runs:heartbeat",
+    "now_ms + lease_ms",
+    "run.lease_end_ms + lease_ms",
+    LeaseRules(),
+)
+edit(
+    "release_keeps_the_lease_end",
+    "_model.rules.runs:release",
+    "lease_end_ms=now_ms, ",
+    "",
+    LeaseRules(),
+)
+edit(
+    "catch_up_includes_its_limit",
+    "_core.planner:_Planner._late_start",
+    "options.catch_up_ms - 1",
+    "options.catch_up_ms",
+    LeaseRules(),
+)
+edit(
+    "old_run_is_retried_after_a_newer_one",
+    "_model.rules.claims:decide_existing_run",
+    "if newer_run_started(snapshot, run.slot_ms, now_ms):",
+    "if False:",
+    LeaseRules(),
+)
