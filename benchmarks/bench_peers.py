@@ -27,6 +27,8 @@ Results = dict[tuple[str, str], Figures]
 PEERS = ("apscheduler", "huey", "celery", "procrastinate")
 PACKAGES = ("apscheduler", "huey", "celery", "celery-redbeat", "procrastinate")
 SECONDS = 2
+THROUGHPUT_SECONDS = 6
+"""An overloaded instance needs up to four seconds to run each job once, and the measurement must cover that."""
 SCHEDULED_COLUMNS = [
     Column("runs", "Runs", "maximum per second", more_is_better=True),
     Column("late", "Delay", "ms"),
@@ -61,7 +63,7 @@ def compare_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: 
 def _measure_scheduled(kind: str, name: str, server: str) -> Figures:
     light = measure(name, kind, server, 100, SECONDS, warm_up=1)
     late = light["late"] if light["runs"] > 90 else math.inf
-    return {"runs": throughput(name, kind, server, SECONDS), "late": late, "cpu": light["cpu"]}
+    return {"runs": throughput(name, kind, server, THROUGHPUT_SECONDS), "late": late, "cpu": light["cpu"]}
 
 
 def compare_one_offs(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:

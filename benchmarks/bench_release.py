@@ -1,6 +1,6 @@
 """Compare the speed of this checkout with that of the last release. This needs Linux and a full Git clone.
 
-    python benchmarks/bench_release.py [--loads scheduled overloaded one-offs commit] [--stores redis] [--rounds 9]
+    python benchmarks/bench_release.py [--loads scheduled one-offs commit] [--stores redis] [--rounds 9]
 
 README.md explains the loads. Each round measures all versions on one server, and every other round reverses their
 order. A ratio compares two measurements of one round, and is above 1 if this checkout is faster.
@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 
 import bench_commit
-from bench_peers import SECONDS
+from bench_peers import THROUGHPUT_SECONDS
 from harness.common import (
     PREVIOUS_VERSION,
     PROJECT,
@@ -36,7 +36,6 @@ from harness.processes import Figures, measure_backlog, throughput
 
 CURRENT = "current"
 ROUNDS = 9
-OVERLOADED_SECONDS = 6
 HEADS = [
     "Store",
     "Work",
@@ -50,12 +49,8 @@ Load = Callable[[str, str, Path], Figures]
 """Takes the kind of store, its server and the folder of a version. Returns rates per second, by their titles."""
 
 
-def scheduled(kind: str, server: str, source: Path, seconds: int = SECONDS) -> Figures:
+def scheduled(kind: str, server: str, source: Path, seconds: int = THROUGHPUT_SECONDS) -> Figures:
     return {"Scheduled runs": throughput("leaselib", kind, server, seconds, source)}
-
-
-def overloaded(kind: str, server: str, source: Path) -> Figures:
-    return {"Runs of 10,000 jobs": throughput("leaselib-overloaded", kind, server, OVERLOADED_SECONDS, source)}
 
 
 def one_offs(kind: str, server: str, source: Path) -> Figures:
@@ -69,7 +64,7 @@ def commit(kind: str, server: str, source: Path) -> Figures:
     return {"Jobs of one commit": jobs / commit_ms * 1000}
 
 
-LOADS: dict[str, Load] = {"scheduled": scheduled, "overloaded": overloaded, "one-offs": one_offs, "commit": commit}
+LOADS: dict[str, Load] = {"scheduled": scheduled, "one-offs": one_offs, "commit": commit}
 
 
 def measure_rounds(
@@ -121,7 +116,9 @@ def main() -> None:
     parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES)
     parser.add_argument("--releases", nargs="+", choices=RELEASES, default=[PREVIOUS_VERSION])
     parser.add_argument("--rounds", type=positive, default=ROUNDS)
-    parser.add_argument("--seconds", type=positive, default=SECONDS, help="Measure scheduled runs for this long.")
+    parser.add_argument(
+        "--seconds", type=positive, default=THROUGHPUT_SECONDS, help="Measure scheduled runs for this long."
+    )
     options = parser.parse_args()
     if "commit" in options.loads:
         require_packages(bench_commit.PACKAGES)
