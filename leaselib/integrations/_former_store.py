@@ -30,7 +30,8 @@ def describe_stranded_jobs(scheduler: Scheduler, store: Store, databases: Iterab
             warnings.append(
                 f"{file} still has waiting stored jobs ({count}), but leaselib now uses another store, and does not "
                 f"run them. Unless you have already moved them, run `leaselib export {url} --output jobs.jsonl` and "
-                f"`{program} import jobs.jsonl`. Then run `leaselib pause {url} --yes`, which ends this warning and "
-                "keeps a rollback of the settings from repeating them."
+                f"`{program} import jobs.jsonl`. Then run `leaselib pause {url} --yes` and "
+                f"`leaselib cancel {url} --all`. This ends the warning, and keeps a rollback of the settings from "
+                "repeating the jobs."
             )
     return warnings

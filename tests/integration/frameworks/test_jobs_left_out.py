@@ -11,6 +11,7 @@ from flask import Flask
 from leaselib import At, SQLiteStore
 from leaselib.cli import main
 from leaselib.integrations.flask import Jobs
+from tests.support.claims import win
 from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.web import Project
@@ -82,6 +83,16 @@ def test_advised_pause_ends_the_warning_and_can_be_undone(tmp_path, config):
     assert STRANDED not in flask_check(tmp_path, **config)
     assert main(["resume", pause[1], "--bulk-only"]) == 0
     assert STRANDED in flask_check(tmp_path, **config)
+
+
+def test_advised_commands_leave_no_run_for_a_rollback_to_take_over(tmp_path):
+    leave_job(tmp_path)
+    with closing(SQLiteStore(tmp_path / "site.db")) as former:
+        handed_over = win(former, former.now())
+        assert former.release(handed_over.job, handed_over.slot, handed_over.token)
+        for command in re.findall("`leaselib ((?:pause|cancel) .*?)`", flask_check(tmp_path)):
+            assert main(shlex.split(command)) == 0
+        assert former.get(handed_over.job, handed_over.slot).status == "failed"
 
 
 def test_jobs_of_the_current_store_or_of_another_scheduler_are_not_stranded(tmp_path):
