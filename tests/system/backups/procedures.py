@@ -30,7 +30,8 @@ class Operator:
             if step.startswith("Set the damaged store aside"):
                 self.database.set_aside()
             is_export = isinstance(self.backup, ExportFile)
-            if "restore the backup with" in step.lower() and not (is_export and "keep it for step 7" in step):
+            restores_store = re.search("restore the (store's )?backup with", step.lower())
+            if restores_store and not (is_export and "keep it for step 7" in step):
                 self.backup.restore()
             usual, alternative, for_export = step.partition("If the backup is an export file, use these commands")
             if alternative:

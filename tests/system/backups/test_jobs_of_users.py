@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.support.waiting import until
-from tests.system.backups.manual import linked_headings, run_command, steps_of
+from tests.system.backups.manual import run_command
 from tests.system.backups.procedures import Operator
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -99,15 +99,11 @@ class LiteralOperator(Operator):
             if job in self.run_since_backup:
                 self._delete(job, url)
 
-        if reference := re.search(r"with your rows, as at the end of step (\d+) of (.*)", step):
-            (heading,) = linked_headings(reference[2])
-            self._delete_jobs_without_rows(steps_of(heading)[int(reference[1]) - 1], url)
-        else:
-            self._delete_jobs_without_rows(step, self.urls["NEW_URL"])
+        self._delete_jobs_without_rows(step, url)
 
         if "set the time again" in step:
             for user_id, schedule in self.new_reminder_times.items():
-                self.site.put("reminder", user_id, schedule)
+                UserSite(url).put("reminder", user_id, schedule)
 
     def _delete_jobs_without_rows(self, step, url):
         for job in self._candidates(step, "whose rows", url):
@@ -177,8 +173,9 @@ def test_reminder_that_has_run_at_its_new_time_is_not_repeated(site, database, b
 
 @pytest.mark.release
 @pytest.mark.parametrize("has_run_since_backup", [False, True])
+@pytest.mark.parametrize("condition", ["Was emptied", EMPTIED_WITH_TABLES, "Is unreadable"])
 def test_reminder_that_got_its_new_time_after_the_backup_is_sent(
-    site, database, backup, operator, has_run_since_backup
+    site, database, backup, operator, condition, has_run_since_backup
 ):
     site.sign_up({1: "Ann"})
     if has_run_since_backup:
@@ -189,9 +186,9 @@ def test_reminder_that_got_its_new_time_after_the_backup_is_sent(
         site.work()
         backup.back_up()
     operator.new_reminder_times[1] = site.put("reminder", 1)
-    database.empty()
+    lose_data(condition, site, database)
 
-    operator.restore_store_that("Was emptied")
+    operator.restore_store_that(condition)
 
     check_only_ann_gets_mail(site)
     assert site.recipients("reminder") == ["Ann"]
