@@ -65,12 +65,6 @@ def test_takeover_is_refused_while_another_run_is_live(driver: StoreDriver) -> N
     assert driver.claim(1, takeover_of=1).outcome == "won"
 
 
-def test_overlap_allow_permits_starts_out_of_order(driver: StoreDriver) -> None:
-    driver.clock.advance(10)
-    driver.complete(10, overlap="allow")
-    assert driver.claim(0, overlap="allow").outcome == "won"
-
-
 def test_future_run_does_not_supersede_after_the_clock_is_set_back(driver: StoreDriver) -> None:
     driver.clock.step(3600)
     driver.complete(3600)

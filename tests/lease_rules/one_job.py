@@ -64,7 +64,7 @@ class OneJob:
         return runner
 
     def end_lease_at(self, time, fault):
-        """Kill or stop the runner of slot 0, so that its lease ends at a time. A kill needs a heartbeat's time."""
+        """Kill or stop the runner of slot 0, so that its lease ends at a time. For a kill, use a multiple of 5 s."""
         runner = self.runner()
         if fault == "kill":
             self.advance_to(time - LEASE)

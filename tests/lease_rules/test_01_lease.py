@@ -60,3 +60,4 @@ def test_each_slot_runs_once_among_three_instances():
     world.advance(601_000)
     slots = sorted(event.slot_ms for instance in instances for event in instance.events("success"))
     assert slots == [START_MS + n * 60_000 for n in range(1, 11)]
+    assert sum(len(instance.events("start")) for instance in instances) == 10

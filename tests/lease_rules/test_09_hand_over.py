@@ -1,11 +1,9 @@
 """Hand-over: an instance that stops releases its runs, so that a backup need not wait for their leases."""
 
-from leaselib._util.clock import from_ms
 from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
 from tests.lease_rules.one_job import HEARTBEAT, LEASE
-from tests.support.core_scenarios import HEARTBEAT_MS, runner_and_backup
-from tests.support.harness import START_MS, Work
+from tests.support.harness import Work
 
 
 @in_states(live, expired)
@@ -31,14 +29,6 @@ def test_released_lease_cannot_be_renewed_or_finished(driver: StoreDriver) -> No
     assert driver.win(takeover_of=1).outcome == "won"
 
 
-def test_released_run_is_taken_over_within_two_heartbeats():
-    world, a, b = runner_and_backup()
-    a.kill()
-    world.store.release("job", from_ms(START_MS), world.sent("claim", "a")[0].token)
-    world.advance(2 * HEARTBEAT_MS)
-    assert b.summary("start") == [("start", "hand-over")]
-
-
 def test_handler_that_raises_after_the_stop_signal_is_handed_over(job):
     job.work = Work(600_000, abort_delay_ms=3_000)
     runner = job.start_first_run(backups=1)
@@ -61,6 +51,7 @@ def test_handler_that_outlasts_the_stop_timeout_is_taken_over_when_its_lease_exp
     runner = job.start_first_run(backups=1)
     runner.stop()
     job.advance_to(12)
+    # The stop timeout passes.
     runner.abandon()
     assert job.lease_end() == 10 + LEASE
     job.expect_takeover()

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._util.clock import from_ms
 from tests.lease_rules.one_job import HOUR
-from tests.support.core_scenarios import LEASE_MS, create_dead_run, running_attempt
+from tests.support.core_scenarios import LEASE_MS, TAKEOVER_BOUND_MS, create_dead_run, running_attempt
 from tests.support.harness import START_MS, Work, World, spec
 
 # Unfinished runs
@@ -63,6 +63,15 @@ def test_catch_up_of_the_newer_slot_replaces_the_dead_run():
     assert b.summary() == [("interrupted", "superseded"), ("start", "catch-up")]
 
 
+def test_instance_that_starts_beside_a_healthy_runner_takes_over_when_that_dies(job):
+    runner = job.start_first_run()
+    job.advance(10)
+    job.start_instance()
+    job.advance(40)
+    runner.kill()
+    job.expect_takeover()
+
+
 @pytest.mark.parametrize("fault", ["kill", "stop"])
 def test_restart_shortly_before_the_next_slot_continues_the_run(job, fault):
     job.start_first_run(every=120, catch_up=0)
@@ -73,13 +82,15 @@ def test_restart_shortly_before_the_next_slot_continues_the_run(job, fault):
     assert (job.run().attempt, job.overlaps()) == (2, [120])
 
 
-@pytest.mark.parametrize("restart", [121, 135, 180])
+@pytest.mark.parametrize("restart", [121, 135, 181])
 @pytest.mark.parametrize("fault", ["kill", "stop"])
 def test_restart_after_the_next_slot_leaves_the_run_however_recently_it_died(job, fault, restart):
     job.start_first_run(every=120, catch_up=0)
     job.end_lease_at(110, fault)
     job.advance_to(restart)
     job.start_instance()
+    job.advance_to(239)
+    assert job.run().attempt == 1
     job.advance_to(240)
     assert (job.run().status, job.run().attempt) == ("interrupted", 1)
 
@@ -116,6 +127,15 @@ def test_latest_slot_is_caught_up_only_within_the_catch_up_window(age_ms: int, c
     assert [(event.slot_ms, event.reason) for event in a.events("start")] == expected
 
 
+@pytest.mark.parametrize(("age", "is_caught_up"), [(99, True), (101, False)])
+def test_catch_up_option_sets_that_window(job, age, is_caught_up):
+    job.define(catch_up=100)
+    job.advance_to(age)
+    job.start_instance()
+    job.advance(30)
+    assert job.starts() == ([(0, "catch-up")] if is_caught_up else [])
+
+
 @pytest.mark.parametrize("work_ms", [1_000, 70_000], ids=["it ran", "it overlapped"])
 def test_slot_that_was_claimed_is_not_caught_up(job, work_ms):
     job.work = Work(work_ms)
@@ -143,3 +163,6 @@ def test_instance_that_loses_a_catch_up_becomes_its_backup():
     a, b = (world.instance(spec(every=600), name=name) for name in "ab")
     world.advance(10)
     assert (len(a.coordinator.attempts), b.watched) == (1, [START_MS])
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert b.summary("start") == [("start", "takeover")]

@@ -102,6 +102,10 @@ def test_slot_in_its_jitter_can_replace_a_dead_run_that_a_poll_has_already_found
     job = OneJob(is_stored=True)
     job.start_first_run(every=60, backups=1, jitter=8)
     job.end_lease_at(65, "kill")
+    job.advance_to(65)
+    job.world.requests.clear()
+    job.advance_to(67)
+    assert job.world.loads(), "a poll must have found the dead run"
     job.advance_to(95)
     assert (job.run().status, job.starts()) == ("interrupted", [(0, "scheduled"), (60, "scheduled")])
 
@@ -168,7 +172,7 @@ def test_start_continues_an_old_run_whose_schedule_has_ended(job):
 
 
 def test_start_continues_an_old_run_of_a_job_with_run_on_start():
-    """The run at the start is a manual run, which cannot begin until the dead one has ended."""
+    """The run at the start is a manual run, which cannot replace a dead run. The takeover stands in for it."""
     job = OneJob(is_stored=False)
     crash_and_stay_down(job)
     job.define(run_on_start=True)
@@ -253,11 +257,14 @@ def test_running_instance_catches_up_on_a_slot_whose_claim_was_late_unless_catch
 # A slot behind a late run
 
 
-@pytest.mark.parametrize(("work_ms", "start_times"), [(9_000, [25, 34]), (11_000, [25])])
-def test_slot_that_was_already_due_waits_up_to_ten_seconds_for_a_late_run(job, work_ms, start_times):
+@pytest.mark.parametrize(
+    ("overlap", "work_ms", "start_times"),
+    [("skip", 9_000, [25, 34]), ("skip", 11_000, [25]), ("allow", 11_000, [25, 25])],
+)
+def test_slot_that_was_already_due_waits_up_to_ten_seconds_for_a_late_run(job, overlap, work_ms, start_times):
     """The slot of 20 s came due before that run started, so it has not overlapped it."""
     job.work = Work(work_ms)
-    job.define(every=20)
+    job.define(every=20, overlap=overlap)
     instance = job.start_instance()
     job.advance_to(-0.5)
     instance.freeze(25_500)
@@ -284,6 +291,12 @@ def test_first_claim_is_refused_if_a_newer_slot_has_started(driver: StoreDriver,
     assert (response.outcome, response.run) == ("superseded", None)
 
 
+def test_overlap_allow_permits_starts_out_of_order(driver: StoreDriver) -> None:
+    driver.clock.advance(10)
+    driver.complete(10, overlap="allow")
+    assert driver.claim(0, overlap="allow").outcome == "won"
+
+
 def test_late_claim_takes_over_a_dead_run(driver: StoreDriver) -> None:
     """Lateness limits only new runs. Any instance may claim the next attempt of a dead one."""
     driver.win(max_late=60)
@@ -295,11 +308,12 @@ def test_late_claim_takes_over_a_dead_run(driver: StoreDriver) -> None:
 # Stored jobs
 
 
-def test_backup_of_a_stored_job_checks_at_each_poll():
+@pytest.mark.parametrize("release", [11, 13, 15, 17])
+def test_backup_of_a_stored_job_checks_at_each_poll(release):
     """The poll for due jobs also finds dead runs, so thousands of stored jobs need no timers."""
     job = OneJob(is_stored=True)
     job.start_first_run(backups=1)
-    job.end_lease_at(11, "stop")
+    job.end_lease_at(release, "stop")
     job.advance(2)
     assert job.starts() == [(0, "scheduled"), (0, "hand-over")]
 
@@ -357,7 +371,7 @@ def test_handler_that_raises_during_a_stop_fails_if_it_had_exceeded_max_runtime(
 
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 @pytest.mark.parametrize("ending", ["release", "expire"])
-def test_manual_run_waits_for_the_takeover_of_a_dead_run(driver, ending, overlap):
+def test_manual_run_is_refused_while_a_dead_run_awaits_its_takeover(driver, ending, overlap):
     """A manual run is extra work. Replacing the dead run would discard that run's work and checkpoint."""
     unfinished = driver.win(-1, overlap=overlap, lease=5)
     getattr(driver, ending)(unfinished)
