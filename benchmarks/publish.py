@@ -86,7 +86,7 @@ def headline(results: bench_peers.Results) -> str:
     text = (
         f"One process starts short scheduled runs {sqlite}, {redis}, and {postgres}. Each is the fastest other library "
         f"[measured](benchmarks/README.md#scheduled-jobs) on that store. "
-        f"These figures and the chart are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
+        f"These figures are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
     )
     return textwrap.fill(text, 130, break_on_hyphens=False)
 
