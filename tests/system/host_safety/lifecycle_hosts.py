@@ -98,7 +98,8 @@ HOSTS = {
     ),
     "granian": Host(
         "granian",
-        "granian --interface wsgi --port {PORT} --respawn-interval 0.1 --blocking-threads 2 web:app",
+        # Even without leaselib, a worker can miss a SIGTERM that arrives while it starts a second thread for requests.
+        "granian --interface wsgi --port {PORT} --respawn-interval 0.1 --blocking-threads 1 web:app",
         ALL_EVENTS,
         ALL_STYLES,
         recycling="--workers-max-rss 150 --rss-sample-interval 1",
