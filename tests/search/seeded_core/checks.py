@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from leaselib._housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from tests.search.seeded_core.cluster import Cluster
+from tests.search.seeded_core.left_runs import backup_since_ms
 from tests.search.seeded_core.plan import OUTAGES
 from tests.search.seeded_core.slow_store import check_slow_store
 from tests.search.seeded_core.store import RecordingStore
@@ -301,9 +302,12 @@ def _check_takeovers(cluster):
             continue
         if any(run.expired_ms <= at_ms <= run.resolved_ms for at_ms, _ in cluster.unstable_periods):
             continue  # A clock step or a data loss makes the time of the expiry unknown.
-        backups = [member for member in cluster.members if not (_hung_on(member, run) or _must_leave(member, run))]
+        backups = [(member, backup_since_ms(member, run)) for member in cluster.members if not _hung_on(member, run)]
         for since_ms, until_ms in _undisturbed_parts(cluster, run.expired_ms, run.resolved_ms):
-            if any(member.monitor.could_claim(job.name, since_ms, until_ms, allowed_ms) for member in backups):
+            if any(
+                member.monitor.could_claim(job.name, max(since_ms, backup_ms), until_ms, allowed_ms)
+                for member, backup_ms in backups
+            ):
                 yield from guarantees.check_takeover(run, allowed_ms)
                 break
 
@@ -312,23 +316,6 @@ def _hung_on(member, run):
     """Return whether the member's own handler hung on the run. An instance leaves such a run to the others."""
     hung = {(event.job, event.slot_ms) for event in member.events("lost") if event.reason == "timeout"}
     return (run.job, run.slot_ms) in hung
-
-
-def _must_leave(member, run):
-    """Return whether a newer slot came due between the expiry of a job's newest run and the member's start.
-
-    A starting instance leaves such a run, and the job's next run replaces it.
-    """
-    cluster = member.world
-    entries = cluster.entries[: bisect.bisect_right(cluster.entry_times, member.started_ms)]
-    started_slots = [record.slot_ms for entry in entries if entry.job == run.job for record in entry.puts]
-    if run.slot_ms != max(started_slots, default=None):
-        return False
-
-    steps = [fault for fault in cluster.plan.faults if fault.kind == "store-step"]
-    store_offset_ms = sum(step.amount_ms for step in steps if START_MS + step.at_ms <= run.expired_ms)
-    since_ms = max(run.slot_ms, run.expired_ms + store_offset_ms)
-    return bool(cluster.plan.job(run.job).slots(since_ms + 1, member.started_ms + store_offset_ms))
 
 
 def _undisturbed_parts(cluster, since_ms, until_ms):

@@ -1,4 +1,4 @@
-"""L2 lets a starting instance leave a run that a newer slot replaces, and still requires every other takeover."""
+"""L2 lets a starting instance leave a run that a newer slot replaces, but not one that it must continue or close."""
 
 from dataclasses import replace
 
@@ -43,10 +43,39 @@ def test_run_may_be_left_after_a_restart_across_a_slot(store_offset_ms):
         pytest.param({"start_ms": NEXT_SLOT_MS - 5_000}, id="restart before the slot"),
         pytest.param({"start_ms": NEXT_SLOT_MS + 2_000, "backups": 1}, id="backup stays up"),
         pytest.param({"crash_ms": NEXT_SLOT_MS - 1_000, "start_ms": NEXT_SLOT_MS + 4_000}, id="slot during the lease"),
+        pytest.param(
+            {"crash_ms": NEXT_SLOT_MS - 1_000, "start_ms": NEXT_SLOT_MS + 4_000, "store_offset_ms": 5_000},
+            id="slot during the lease, on a clock that is ahead",
+        ),
     ],
 )
 def test_other_runs_may_not_be_left(monkeypatch, situation):
-    plan = restart(**situation)
+    assert_takeover_is_required(monkeypatch, restart(**situation))
+
+
+@pytest.mark.parametrize(
+    "action",
+    [
+        Fault("pause", 30_000, job=pairs.JOB, duration_ms=250_000),
+        Fault("timed-pause", 30_000, job=pairs.JOB, duration_ms=11_000),
+        Fault("reschedule", 30_000, job=pairs.JOB, amount_ms=60_000),
+        Fault("request-run", 41_000, job=pairs.JOB),
+        Fault("run-now", 42_500, job=pairs.JOB, target="i0"),
+    ],
+    ids=lambda action: action.kind,
+)
+def test_run_may_not_be_left_after_an_action(monkeypatch, action):
+    assert_takeover_is_required(monkeypatch, restart(start_ms=NEXT_SLOT_MS + 2_000).adding([action]))
+
+
+def test_older_of_two_concurrent_runs_may_not_be_left(monkeypatch):
+    plan = restart(crash_ms=NEXT_SLOT_MS + 1_000, start_ms=NEXT_SLOT_MS + INTERVAL_MS + 2_000)
+    options = {**plan.jobs[0].options, "overlap": "allow"}
+    job = replace(plan.jobs[0], options=options, min_duration_ms=30_000, max_duration_ms=30_000)
+    assert_takeover_is_required(monkeypatch, replace(plan, jobs=(job,), settled_ms=65_000))
+
+
+def assert_takeover_is_required(monkeypatch, plan):
     assert check_plan(plan)[1] == []
 
     monkeypatch.setattr(Takeovers, "watch", lambda *args, **kwargs: None)

@@ -1,0 +1,42 @@
+"""Decide when a starting instance leaves a dead run, so that the bound on a takeover does not apply to it."""
+
+import bisect
+import math
+
+from tests.search.seeded_core.injector import REQUEST_WAIT_MS
+from tests.support.harness import START_MS
+
+
+def backup_since_ms(member, run):
+    """Return the true time from which a member must take over or close a dead run, or infinity if it leaves the run."""
+    cluster, start_ms = member.world, member.started_ms
+    if _is_newest(cluster, run, start_ms) and _has_newer_slot(cluster, run, start_ms):
+        return _first_manual_run_ms(member, run.job)  # A manual run waits for the dead one, so that must continue.
+    return start_ms
+
+
+def _is_newest(cluster, run, at_ms):
+    entries = cluster.entries[: bisect.bisect_right(cluster.entry_times, at_ms)]
+    slots_ms = [record.slot_ms for entry in entries if entry.job == run.job for record in entry.puts]
+    return run.slot_ms == max(slots_ms, default=None)
+
+
+def _has_newer_slot(cluster, run, at_ms):
+    """Return whether a slot has come due since a run's lease expired. A pause or a changed schedule rules that out."""
+    pauses = cluster.faults_between(run.expired_ms, at_ms, {"pause", "timed-pause"})
+    schedule_changes = cluster.faults_between(START_MS, at_ms, {"reschedule"})
+    if any(action.job == run.job for action in (*pauses, *schedule_changes)):
+        return False
+
+    store_offset_ms = sum(step.amount_ms for step in cluster.faults_between(START_MS, at_ms, {"store-step"}))
+    slots_ms = cluster.plan.job(run.job).slots(run.expired_ms + store_offset_ms + 1, at_ms + store_offset_ms)
+    return any(slot_ms > run.slot_ms for slot_ms in slots_ms)
+
+
+def _first_manual_run_ms(member, job):
+    """Return the true time of the first request for a manual run that can reach a member, or else infinity."""
+    cluster = member.world
+    requests = cluster.faults_between(member.started_ms - REQUEST_WAIT_MS, math.inf, {"request-run"})
+    calls = cluster.faults_between(member.started_ms, math.inf, {"run-now"})
+    requests += [call for call in calls if call.target == member.host.name]
+    return min((START_MS + request.at_ms for request in requests if request.job == job), default=math.inf)
