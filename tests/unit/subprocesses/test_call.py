@@ -14,6 +14,9 @@ from leaselib import ConfigurationError, LeaselibError
 from leaselib._subprocesses import call, child
 from leaselib._subprocesses.pickled_errors import pickle_error
 
+if sys.version_info < (3, 11):
+    from exceptiongroup import ExceptionGroup  # pytest depends on this backport.
+
 
 def read_job():
     return os.environ["LEASELIB_JOB"]
@@ -80,15 +83,13 @@ def test_argument_of_an_exception_that_cannot_be_pickled_becomes_text():
     assert (type(error), error.args) == (ValueError, ("busy", repr(lock)))
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="Exception groups need Python 3.11.")
 def test_deeply_nested_group_is_pickled():
     error = OSError("down")
     for _ in range(40):
-        error = ExceptionGroup("tasks", [error])  # noqa: F821
+        error = ExceptionGroup("tasks", [error])
     assert repr(pickle.loads(pickle_error(error))) == repr(error)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="Exception groups need Python 3.11.")
 def test_nesting_does_not_double_the_work_of_pickling_at_each_level():
     class CountedError(Exception):
         times_pickled = 0
@@ -100,7 +101,7 @@ def test_nesting_does_not_double_the_work_of_pickling_at_each_level():
     depth = 10
     error = cause = CountedError("down")
     for _ in range(depth):
-        error = ExceptionGroup("tasks", [error])  # noqa: F821
+        error = ExceptionGroup("tasks", [error])
     pickle_error(error)
     assert 0 < cause.times_pickled < 2 * depth
 
