@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import gc
 import logging
 import threading
 
@@ -55,6 +56,8 @@ FAILING_HANDLERS = {
 
 
 def test_any_exception_fails_the_run_once_and_keeps_the_worker(make_scheduler, caplog):
+    # A collection at the recursion limit would fail in the finalizers of what earlier tests have left.
+    gc.collect()
     scheduler, recorder = make_scheduler(max_workers=2)
     for expected, handler in FAILING_HANDLERS.items():
         scheduler.add(handler, once_in(), name=expected)
