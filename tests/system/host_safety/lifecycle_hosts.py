@@ -98,7 +98,7 @@ HOSTS = {
     ),
     "granian": Host(
         "granian",
-        # Even without leaselib, a worker can miss a SIGTERM that arrives while it starts a second thread for requests.
+        # Even without leaselib, a worker with more threads can miss a SIGTERM that arrives together with a request.
         "granian --interface wsgi --port {PORT} --respawn-interval 0.1 --blocking-threads 1 web:app",
         ALL_EVENTS,
         ALL_STYLES,
