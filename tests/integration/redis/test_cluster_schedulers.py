@@ -16,6 +16,7 @@ from tests.support.redis_data import (
     runs_key,
     slots_key,
 )
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(120)]
 
@@ -82,6 +83,8 @@ def test_data_loss_is_reported_only_for_affected_jobs(cluster, scope):
     jobs = [affected, *others]
     with ticking_schedulers(cluster.url(), jobs) as log:
         log.wait_for_more_successes(jobs, 2)
+        # An instance learns a job's epoch from its first claim, and cannot notice a loss before that.
+        until(lambda: len(log.runners(affected)) == 2, "a run on each instance", 40)
         if scope == "job":
             node.client().delete(runs_key(affected), slots_key(affected))
         else:
@@ -90,6 +93,7 @@ def test_data_loss_is_reported_only_for_affected_jobs(cluster, scope):
         log.wait_for_more_successes(jobs, 3)
     assert log.store_wide_events() == []
     assert [(event.job, event.reason) for event in log.find("store_error")] == [(affected, "reset")] * 2
+    log.assert_no_duplicates(affected)
     assert_undisturbed(log, others)
 
 
