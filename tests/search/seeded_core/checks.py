@@ -4,7 +4,6 @@
 applies.
 """
 
-import bisect
 import math
 from collections import Counter, defaultdict
 
@@ -222,9 +221,7 @@ def _check_catch_ups(cluster):
 
 def _unfinished_runs(cluster, job, at_ms):
     """Return the unfinished runs that the store had at a true time."""
-    entries = cluster.entries[: bisect.bisect_right(cluster.entry_times, at_ms)]
-    runs = {record.slot_ms: record for entry in entries if entry.job == job for record in entry.puts}
-    return [run for run in runs.values() if run.status == "running"]
+    return [run for run in cluster.runs_at(job, at_ms).values() if run.status == "running"]
 
 
 def _was_skipped_as_overlap(cluster, job, slot_ms):

@@ -5,6 +5,7 @@ Each source of randomness has its own generator, so removing a fault does not ch
 
 from __future__ import annotations
 
+import bisect
 import hashlib
 import itertools
 import json
@@ -99,6 +100,11 @@ class Cluster(World):
         for member in self.members:
             for at_ms, event in member.emitted:
                 yield member, at_ms, event
+
+    def runs_at(self, job, at_ms):
+        """Return the latest record of each of a job's runs that had been written by a true time, by slot."""
+        entries = self.entries[: bisect.bisect_right(self.entry_times, at_ms)]
+        return {record.slot_ms: record for entry in entries if entry.job == job for record in entry.puts}
 
     def faults_between(self, since_ms, until_ms, kinds=DISTURBANCES):
         """Return the planned faults of these kinds that overlap a period of true time."""

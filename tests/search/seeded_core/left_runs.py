@@ -1,6 +1,5 @@
 """Decide when a starting instance leaves a dead run, so that the bound on a takeover does not apply to it."""
 
-import bisect
 import math
 
 from tests.search.seeded_core.injector import REQUEST_WAIT_MS
@@ -10,15 +9,10 @@ from tests.support.harness import START_MS
 def backup_since_ms(member, run):
     """Return the true time from which a member must take over or close a dead run, or infinity if it leaves the run."""
     cluster, start_ms = member.world, member.started_ms
-    if _is_newest(cluster, run, start_ms) and _has_newer_slot(cluster, run, start_ms):
+    is_newest = run.slot_ms == max(cluster.runs_at(run.job, start_ms), default=None)
+    if is_newest and _has_newer_slot(cluster, run, start_ms):
         return _first_manual_run_ms(member, run.job)  # A manual run waits for the dead one, so that must continue.
     return start_ms
-
-
-def _is_newest(cluster, run, at_ms):
-    entries = cluster.entries[: bisect.bisect_right(cluster.entry_times, at_ms)]
-    slots_ms = [record.slot_ms for entry in entries if entry.job == run.job for record in entry.puts]
-    return run.slot_ms == max(slots_ms, default=None)
 
 
 def _has_newer_slot(cluster, run, at_ms):

@@ -7,6 +7,7 @@ import pytest
 from leaselib._core.claims.takeover import Takeovers
 from tests.search.seeded_core import pairs
 from tests.search.seeded_core.checks import check_plan
+from tests.search.seeded_core.cluster import Cluster
 from tests.search.seeded_core.plan import Fault
 from tests.support.harness import START_MS
 
@@ -25,7 +26,7 @@ def restart(*, crash_ms=CRASH_MS, start_ms, backups=0, store_offset_ms=0):
     plan = replace(plan, jobs=(job,), hosts=plan.hosts[: 1 + backups], settled_ms=45_000, end_ms=70_000)
     if store_offset_ms:
         plan = plan.adding([Fault("store-step", 1, amount_ms=store_offset_ms)])
-    runner = check_plan(plan)[0].run(START_MS + INTERVAL_MS, pairs.JOB).runner
+    runner = Cluster(plan).execute_plan().run(START_MS + INTERVAL_MS, pairs.JOB).runner
     return plan.adding([Fault("crash", crash_ms - store_offset_ms, target=runner, duration_ms=start_ms - crash_ms)])
 
 
