@@ -39,7 +39,7 @@ HERE = Path(__file__).parent
 PAGE = HERE / "README.md"
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
-HEADLINE = r"(?s)One process starts .*?(?=\nleaselib is slower)"
+HEADLINE = r"(?s)One process starts .*?(?=\nThe ratios vary)"
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
 SETUP = "The setup was:"
 SECTION = r"(?s)<!-- begin (\S+) -->\n\n(.*?)\n\n<!-- end \1 -->"
