@@ -2,6 +2,7 @@
 
 import math
 
+from leaselib._core.timing import Timing
 from tests.search.seeded_core.injector import REQUEST_WAIT_MS
 from tests.support.harness import START_MS
 
@@ -11,7 +12,8 @@ def backup_since_ms(member, run):
     cluster, start_ms = member.world, member.started_ms
     is_newest = run.slot_ms == max(cluster.runs_at(run.job, start_ms), default=None)
     if is_newest and _has_newer_slot(cluster, run, start_ms):
-        return _first_manual_run_ms(member, run.job)  # A manual run waits for the dead one, so that must continue.
+        # The run must still continue if a manual run waits for it, or if no slot may come to replace it.
+        return min(_first_manual_run_ms(member, run.job), _first_change_ms(member, run.job))
     return start_ms
 
 
@@ -34,3 +36,10 @@ def _first_manual_run_ms(member, job):
     calls = cluster.faults_between(member.started_ms, math.inf, {"run-now"})
     requests += [call for call in calls if call.target == member.host.name]
     return min((START_MS + request.at_ms for request in requests if request.job == job), default=math.inf)
+
+
+def _first_change_ms(member, job):
+    """Return the true time by which a member's poll finds the job's first pause or new schedule, or else infinity."""
+    changes = member.world.faults_between(member.started_ms, math.inf, {"pause", "timed-pause", "reschedule"})
+    changed_ms = min((START_MS + change.at_ms for change in changes if change.job == job), default=math.inf)
+    return changed_ms + Timing().action_poll_interval_ms

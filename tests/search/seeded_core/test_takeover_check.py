@@ -69,6 +69,19 @@ def test_run_may_not_be_left_after_an_action(monkeypatch, action):
     assert_takeover_is_required(monkeypatch, restart(start_ms=NEXT_SLOT_MS + 2_000).adding([action]))
 
 
+@pytest.mark.parametrize(
+    "action",
+    [
+        Fault("pause", 43_000, job=pairs.JOB, duration_ms=250_000),
+        Fault("timed-pause", 43_000, job=pairs.JOB, duration_ms=20_000),
+        Fault("reschedule", 43_000, job=pairs.JOB, amount_ms=60_000),
+    ],
+    ids=lambda action: action.kind,
+)
+def test_left_run_must_continue_after_a_later_change(monkeypatch, action):
+    assert_takeover_is_required(monkeypatch, restart(start_ms=NEXT_SLOT_MS + 2_000).adding([action]))
+
+
 def test_older_of_two_concurrent_runs_may_not_be_left(monkeypatch):
     plan = restart(crash_ms=NEXT_SLOT_MS + 1_000, start_ms=NEXT_SLOT_MS + INTERVAL_MS + 2_000)
     options = {**plan.jobs[0].options, "overlap": "allow"}
