@@ -1,11 +1,10 @@
 """Connection counts, connection limits, PgBouncer and fork()."""
 
 import gc
-import itertools
 import multiprocessing
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 import psycopg
@@ -77,46 +76,53 @@ def test_direct_calls_respect_max_connections(server, make_store):
     assert len({ping.result().epoch for ping in pings}) == 1
 
 
-@pytest.fixture
-def occupied_connections(server, store, role):
-    """Occupy every connection that is available to an ordinary role."""
+@contextmanager
+def full_server(server, role):
+    """Occupy every connection that is still available to the role."""
+    # A session that the tests have closed can take a moment to end, and would then free a connection.
+    test_sessions = "SELECT 1 FROM pg_stat_activity WHERE backend_type = 'client backend' AND application_name = ''"
+    with server.admin() as admin, ExitStack() as connections:
+        until(lambda: admin.execute(test_sessions).rowcount == 1, "the closed sessions to end")
+        with suppress(psycopg.OperationalError):
+            while True:
+                connections.enter_context(psycopg.connect(server.url(role)))
+        yield
+
+
+def test_connection_limit_error_is_transient(server, store, role, make_store):
     server.sql(grants_sql("leaselib", role))
-    connections = []
-    with suppress(psycopg.OperationalError):
-        while True:
-            connections.append(psycopg.connect(server.url(role)))
-    yield connections
-    for connection in connections:
-        connection.close()
-
-
-def test_connection_limit_error_is_transient(server, role, occupied_connections, make_store):
-    with raises_transient("too many clients|connection slots"):
+    with full_server(server, role), raises_transient("too many clients|connection slots"):
         make_store(server.url(role)).ping()
 
 
-@pytest.mark.slow
-def test_full_server_is_reported_once_per_instance(server, role, occupied_connections):
-    """Three instances get no connection. The other three get one, but none for their heartbeats."""
-    for connection in occupied_connections[:3]:
-        connection.close()
-    schedulers = [Scheduler(server.url(role), lease=30, heartbeat=0.2, jitter=0) for _ in range(6)]
+def test_full_server_is_reported_once_per_instance(server, store, role):
+    """Three instances have a main connection, but cannot open one for heartbeats. The other three cannot connect.
+
+    The first three connect before the server is full. PostgreSQL counts logins in progress towards its limit, so an
+    instance that competed for the last connections could be refused, then admitted, and report an early recovery.
+    """
+    server.sql(grants_sql("leaselib", role))
+    # A heartbeat times out after one interval, so a shorter interval causes further outages on a busy machine.
+    schedulers = [Scheduler(server.url(role), lease=30, heartbeat=2, jitter=0) for _ in range(6)]
+    connected, refused = schedulers[:3], schedulers[3:]
     errors = [record_events(scheduler, "store_error") for scheduler in schedulers]
     recoveries = [record_events(scheduler, "store_ok") for scheduler in schedulers]
-    successes = []
+    successes = [record_events(scheduler, "success") for scheduler in connected]
+    for scheduler in schedulers:
+        scheduler.add(lambda: None, RARELY, name="rare")
     with ExitStack() as stack:
-        for scheduler in schedulers:
-            scheduler.on("success", successes.append)
-            scheduler.add(lambda: None, RARELY, name="rare")
+        for scheduler in connected:
             stack.enter_context(scheduler)
-        until(lambda: [scheduler.health().store_reachable for scheduler in schedulers].count(True) == 3)
-        for scheduler, number in itertools.product(schedulers, range(6)):
-            scheduler.add(lambda ctx: ctx.signal.wait(0.5), Every(seconds=1), name=f"job{number}")
-        until(lambda: all(errors), "every instance to report the error", 30)
-        until(lambda: len(successes) >= 12, "the connected instances to run jobs")
-        assert not any(recoveries)
-        for connection in occupied_connections:
-            connection.close()
+        until(lambda: all(scheduler.health().store_reachable for scheduler in connected))
+        with full_server(server, role):
+            for scheduler in refused:
+                stack.enter_context(scheduler)
+            for number, scheduler in enumerate(schedulers):
+                # To send a heartbeat, each instance needs a run of its own that outlasts the interval.
+                scheduler.add(lambda ctx: ctx.signal.wait(3), Every(seconds=4), name=f"job{number}")
+            until(lambda: all(errors), "every instance to report the error", 30)
+            until(lambda: all(len(events) >= 2 for events in successes), "the connected instances to run jobs", 30)
+            assert not any(recoveries)
         until(lambda: all(recoveries), "every instance to recover", 30)
     assert {len(events) for events in errors + recoveries} == {1}
 
