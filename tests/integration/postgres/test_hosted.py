@@ -192,7 +192,7 @@ def test_calls_go_on_after_a_connection_was_refused(server, store, role, make_st
 def test_instance_cleans_up_with_three_connections_and_warns_with_two(server, store, role, caplog, limit):
     server.sql(grants_sql("leaselib", role))
     scheduler = Scheduler(server.url(role), heartbeat=1, jitter=0)
-    timing = Timing(first_overdue_scan_ms=300, overdue_scan_interval_ms=1_500, overdue_scan_max_delay_ms=1)
+    timing = Timing(first_overdue_scan_ms=300, overdue_scan_interval_ms=1_500)
     scheduler._internals.launcher.runtime_factory = partial(Engine, settings=RuntimeSettings(timing=timing))
     may_end = threading.Event()
     scheduler.handler("remind")(lambda: may_end.wait(30))
