@@ -1,6 +1,7 @@
 """What `on_problem` reports, what it leaves out, and how often it calls its functions."""
 
 import logging
+import subprocess
 import threading
 from datetime import datetime, timedelta, timezone
 from functools import partial
@@ -173,6 +174,34 @@ def test_alert_has_no_credentials_or_control_characters(scheduler, inbox, messag
     assert inbox.subjects == [r"sync failed (Odd\nError)"]
     assert "hunter2" not in inbox.texts[0]
     assert inbox.texts[0].replace("\n", "").isprintable()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["mysql", "--password=k&hunter2"],
+        ["mysql", "--password=my hunter2"],
+        ["mysql", "--password=it's\"hunter2"],
+        ["sh", "-c", "PGPASSWORD='hunter2' psql -c \"VACUUM\""],
+        "connect(password=b'hunter2')",
+    ],
+    ids=["ampersand", "space", "mixed quotes", "escaped quotes", "bytes"],
+)
+def test_alert_hides_the_password_of_a_failed_command_but_the_history_has_the_error(scheduler, inbox, capsys, command):
+    error = subprocess.CalledProcessError(3, command)
+
+    @scheduler.every(minutes=1)
+    def dump():
+        raise error
+
+    with simulate(scheduler) as simulation:
+        simulation.advance(minutes=1)
+        assert run_command(["runs", "dump", "03:00:00Z"], "sqlite:///jobs.db", simulation.store) == 0
+    (text,) = inbox.texts
+    assert "hunter2" not in text
+    assert "password=***\n" in text.lower()
+    assert "`leaselib rerun " in text
+    assert str(error) in " ".join(capsys.readouterr().out.split())
 
 
 @pytest.mark.parametrize(

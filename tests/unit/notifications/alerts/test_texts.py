@@ -1,5 +1,8 @@
 """Which events get an alert, and what it advises."""
 
+import random
+import shlex
+import string
 from dataclasses import replace
 
 import pytest
@@ -60,3 +63,13 @@ def test_alert_counts_the_jobs_that_it_cannot_list(count, is_delayed, phrase):
     alert = alert_for("failed")._replace(jobs=tuple(f"mail:{number}" for number in range(count)))
     _, text = format_alert(alert, Findings(alert.jobs), was_delayed=is_delayed, may_be_outdated=is_delayed)
     assert phrase in text
+
+
+@pytest.mark.parametrize("quote", [str, repr, shlex.quote, str.encode])
+def test_alert_hides_any_password_to_the_end_of_its_line(quote):
+    rng = random.Random(0)
+    for _ in range(200):
+        password = "".join(rng.choices(string.punctuation + " k", k=5)).lstrip() + "hunter2"
+        command = ["mysql", f"--password={quote(password)}"]
+        error = f"OSError: {command} failed\nAccess denied"
+        assert alert_for("failed", error=error).summary.endswith("--password=***\nAccess denied"), error
