@@ -1,7 +1,14 @@
 """The options that apply to a job, for the instance that runs it and for readers that do not have its code.
 
-A job in code has them in its registration. A stored job has its own in its definition, and inherits the others from its
-handler, for which instances report them. Defaults are stored nowhere.
+A stored job takes each option from the first of these places that sets it:
+
+1. Its own definition, even if the value is None.
+2. Its handler.
+3. Its handler's scheduler, whose `LIMIT_OPTIONS` do not limit a one-off.
+4. The defaults, which are stored nowhere.
+
+Instances report the options of 2 and 3 together, for each handler. A job in code has its options in its registration.
+Definitions have durations in seconds. Reports and registrations have them in milliseconds, under keys ending in `_ms`.
 """
 
 from __future__ import annotations
@@ -37,26 +44,30 @@ class HandlerOptions:
     """The `StoredHandler.reported_options` of a handler. They can be read only as one of its jobs inherits them."""
 
     def __init__(self, reported: Mapping[str, Any] | None = None) -> None:
-        self._options = dict(skip_invalid(_in_seconds, (reported or {}).items()))
+        self._inherited_s = dict(skip_invalid(_in_seconds, (reported or {}).items()))
 
-    def for_job(self, own: Mapping[str, Any], *, is_one_off: bool) -> StoredJobOptions:
-        """Combine them with a job's own options. Each of those overrides the handler's, even if it is None."""
-        chosen = {**self._options, **own}
-        if "lease" in own and "heartbeat" not in own:
-            chosen.pop("heartbeat", None)  # It was chosen for another lease.
-        elif "heartbeat" in own and "lease" in chosen and "lease" not in own:
-            longest_ms = round(chosen["lease"] * 1000) // 2 - 1
-            chosen["heartbeat"] = min(own["heartbeat"], longest_ms / 1000)
+    def for_job(self, own_s: Mapping[str, Any], *, is_one_off: bool) -> StoredJobOptions:
+        """Combine them with a job's own options, whose durations are in seconds."""
+        chosen_s = {**self._inherited_s, **own_s}
+        if "lease" in own_s and "heartbeat" not in own_s:
+            # The handler's heartbeat was chosen for another lease.
+            chosen_s.pop("heartbeat", None)
+        elif "heartbeat" in own_s and "lease" in chosen_s and "lease" not in own_s:
+            # The job's heartbeat must stay under half of the inherited lease.
+            lease_ms = round(chosen_s["lease"] * 1000)
+            max_heartbeat_ms = lease_ms // 2 - 1
+            chosen_s["heartbeat"] = min(own_s["heartbeat"], max_heartbeat_ms / 1000)
 
-        of_scheduler = {}
+        scheduler_limits_s = {}
         for name in LIMIT_OPTIONS:
-            if RECURRING_PREFIX + name in chosen:
-                of_scheduler[name] = chosen.pop(RECURRING_PREFIX + name)
+            if RECURRING_PREFIX + name in chosen_s:
+                scheduler_limits_s[name] = chosen_s.pop(RECURRING_PREFIX + name)
         if not is_one_off:
-            return StoredJobOptions(of_scheduler | chosen, implied={})
-        if "max_late" in chosen:
-            return StoredJobOptions(chosen, implied={"catch_up": 0})  # Any other would extend the chosen limit.
-        return StoredJobOptions(chosen, implied=of_scheduler)
+            return StoredJobOptions(scheduler_limits_s | chosen_s, implied={})
+        if "max_late" in chosen_s:
+            # Any other catch_up would extend the chosen limit.
+            return StoredJobOptions(chosen_s, implied={"catch_up": 0})
+        return StoredJobOptions(chosen_s, implied=scheduler_limits_s)
 
 
 def _in_seconds(option: tuple[str, Any]) -> tuple[str, Any]:
@@ -100,8 +111,9 @@ def _read(state: JobState, handler: HandlerOptions) -> RecordedOptions:
         # The scheduler's `max_late` caps the jitter of a one-off too.
         fields = handler.for_job(stored.options, is_one_off=False).chosen
         for name in ("jitter", "max_late"):
-            if fields.get(name) is not None:
-                fields[f"{name}_ms"] = round(fields[name] * 1000)
+            duration_s = fields.get(name)
+            if duration_s is not None:
+                fields[f"{name}_ms"] = round(duration_s * 1000)
     return RecordedOptions(
         max_attempts=int(fields.get("max_attempts", DEFAULT_MAX_ATTEMPTS)),
         max_jitter_ms=max_jitter_ms(fields.get("jitter_ms"), fields.get("max_late_ms", registry.DEFAULT_MAX_LATE_MS)),

@@ -57,6 +57,10 @@ class Consumer(ABC, Generic[Item]):
         """Return whether the caller is running inside `_consume`."""
         return self._thread is threading.current_thread()
 
+    def has_ended(self) -> bool:
+        """Return whether no thread is consuming items. The caller holds the lock."""
+        return self._thread is None
+
     def close(self) -> None:
         """Make the thread exit whenever there is no item. Later items are still consumed."""
         with self._changed:
@@ -68,7 +72,7 @@ class Consumer(ABC, Generic[Item]):
         """Wait for the thread to exit after `close`, unless the caller is that thread."""
         if not self.in_own_thread():
             with self._changed:
-                self._changed.wait_for(lambda: self._thread is None, timeout_s)
+                self._changed.wait_for(self.has_ended, timeout_s)
 
     def _consume_if_no_thread(self) -> None:
         """After `close`, consume the remaining items on the caller's thread if no other could be started."""

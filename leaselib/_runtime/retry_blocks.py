@@ -48,7 +48,9 @@ class RetryBlocks:
             error = LeaselibError("This try has already failed, on an instance that did not get to report its error")
             self.note(error, policy)
             raise error
-        attempt.ending.updates_tries = True  # That attempt may still be about to store one.
+        # The earlier attempt may only be slow, and store a try after this read. The flag makes the core withdraw or
+        # prevent that try before this run ends, or it would repeat the work. Later blocks then need no read.
+        attempt.ending.updates_tries = True
 
     def note(self, error: BaseException, policy: RetryPolicy) -> None:
         """Remember an exception that has left a block."""

@@ -3,6 +3,9 @@
 A deleted run must never start again. The job therefore records the highest deleted slot (the trim watermark,
 `floor_ms`) and up to two ranges that contain all deleted slots. The ranges matter only when the store's clock has run
 ahead and been set back: the watermark is then in the future, and the slots outside the ranges may still start.
+
+The ranges are stored as one flat, sorted list of their inclusive bounds. For example, `[100, 300, 9000, 9200]` stands
+for the slots from 100 to 300 and from 9000 to 9200. The gap between them has no deleted run, and the watermark is 9200.
 """
 
 from __future__ import annotations
@@ -70,8 +73,12 @@ def trimmed_ranges(job: JobRecord) -> list[int]:
     if not bounds:
         return [MIN_TIME_MS, job.floor_ms]
     if bounds[-1] < job.floor_ms:
-        return [*bounds[:-1], job.floor_ms]
+        return _extend_last_range(bounds, job.floor_ms)
     return bounds
+
+
+def _extend_last_range(bounds: list[int], last_ms: int) -> list[int]:
+    return [*bounds[:-1], last_ms]
 
 
 def may_have_run(job: JobRecord, slot_ms: int, now_ms: int) -> bool:
@@ -81,7 +88,9 @@ def may_have_run(job: JobRecord, slot_ms: int, now_ms: int) -> bool:
     if job.floor_ms <= horizon_ms(now_ms):
         return True
     bounds = trimmed_ranges(job)
-    ranges = zip(bounds[::2], bounds[1::2], strict=True)
+    first_slots_ms = bounds[::2]
+    last_slots_ms = bounds[1::2]
+    ranges = zip(first_slots_ms, last_slots_ms, strict=True)
     return any(first_ms <= slot_ms <= last_ms for first_ms, last_ms in ranges)
 
 
@@ -103,15 +112,18 @@ def record_trimmed(job: JobRecord, slots: tuple[int, ...], *, purged: bool = Fal
 
 def _add_to_ranges(bounds: list[int], slot_ms: int) -> list[int]:
     if bounds and bounds[-1] < slot_ms <= bounds[-1] + MIN_GAP_MS:
-        return [*bounds[:-1], slot_ms]
+        return _extend_last_range(bounds, slot_ms)
     bounds = sorted((*bounds, slot_ms, slot_ms))
     if len(bounds) <= 2 * _MAX_RANGES:
         return bounds
-    # There are three ranges, so one of the two gaps between them must be closed.
+    # There are three ranges, so one of the two gaps between them must be closed. In
+    # `[100, 300, 5000, 5000, 9000, 9200]`, the older gap is `[300, 5000]` and the newer one is `[5000, 9000]`.
+    oldest_ms = bounds[0]
     older_gap = bounds[1:3]
     newer_gap = bounds[3:5]
+    newest_ms = bounds[-1]
     kept_gap = newer_gap if _gap_expiry_ms(*older_gap) <= _gap_expiry_ms(*newer_gap) else older_gap
-    return [bounds[0], *kept_gap, bounds[-1]]
+    return [oldest_ms, *kept_gap, newest_ms]
 
 
 def _gap_expiry_ms(start_ms: int, end_ms: int) -> int:
