@@ -91,12 +91,12 @@ def _handled_times(cluster):
 def _settled_without_event(cluster):
     """Return the slots whose reason is in the store, but which no instance can report.
 
-    An operator's pause lists the slots that were waiting, and an instance can be killed before a refusal reaches it.
+    An operator's pause settles the slots that were waiting, and an instance can be killed before a refusal reaches it.
     """
     killed = [member for member in cluster.members if member.killed_ms is not None]
     unanswered = {token for member in killed for token in member.monitor.unanswered_claims}
     overlaps = [entry for entry in _claims(cluster.entries) if entry.response.outcome == "overlap"]
-    return cluster.listed_by_operator | {(entry.job, entry.slot_ms) for entry in overlaps if entry.token in unanswered}
+    return cluster.settled_by_operator | {(entry.job, entry.slot_ms) for entry in overlaps if entry.token in unanswered}
 
 
 def _check_slots(cluster):
@@ -169,27 +169,34 @@ def _is_false_skip(cluster, member, at_ms, event):
         since_ms = due_ms - 2 * job.option_ms("heartbeat") - REQUEST_ALLOWANCE_MS
         if cluster.faults_between(since_ms, at_ms, OUTAGES) or member.monitor.had_store_error(since_ms, at_ms):
             return False
-    until_ms = min(at_ms, _late_run_start_ms(cluster, event, at_ms))
-    return member.monitor.could_claim(job.name, due_ms, until_ms, job.option_ms("jitter") + REQUEST_ALLOWANCE_MS)
+    late_ms = _late_run_start_ms(cluster, event, at_ms)
+    chances = [(due_ms, at_ms)] if late_ms > at_ms else cluster.periods_without_lease(job.name, due_ms, late_ms)
+    allowed_ms = job.option_ms("jitter") + REQUEST_ALLOWANCE_MS
+    return any(member.monitor.could_claim(job.name, *period, allowed_ms) for period in chances)
 
 
 def _late_run_start_ms(cluster, event, at_ms):
     """Return the true time at which a late run got in the way of a slot that was skipped as busy, or else infinity.
 
-    That run started when the slot was already due, and the store refused the slot because of it. From its start, a free
-    worker was of no use.
+    That run started when the slot was already due, and the store refused the slot because of it or of the run before
+    it. From its start, a free worker was of no use.
     """
     if event.reason != "busy":
         return math.inf
     starts_ms = {}
+    was_refused = False
     for entry_ms, entry in zip(cluster.entry_times, cluster.entries, strict=True):
         if entry.op != "claim" or entry.job != event.job or entry_ms > at_ms:
             continue
         outcome, run = entry.response.outcome, entry.response.record
         if outcome == "won" and run.attempt == 1 and entry.slot_ms < event.slot_ms <= entry.now_ms:
+            if was_refused:
+                return entry_ms
             starts_ms.setdefault(entry.slot_ms, entry_ms)
-        elif outcome == "overlap" and entry.slot_ms == event.slot_ms and run is not None and run.slot_ms in starts_ms:
-            return starts_ms[run.slot_ms]
+        elif outcome == "overlap" and entry.slot_ms == event.slot_ms and run is not None:
+            if run.slot_ms in starts_ms:
+                return starts_ms[run.slot_ms]
+            was_refused = True
     return math.inf
 
 

@@ -36,7 +36,8 @@ class Cluster(World):
         settled_index: The number of decisions at `plan.settled_ms`.
         violations: The violations found while the cluster ran.
         counts: How often situations occurred that the history does not show.
-        listed_by_operator: The (job, slot) pairs that an operator's action added to the stored list of lost slots.
+        settled_by_operator: The (job, slot) pairs that an operator's action listed as lost, or passed over because
+            they came due during a run.
         stale_tokens: Tokens whose heartbeat or release an old primary accepted. No replica confirms these requests, so
             the handler may overlap its successor and lose its checkpoint. S1, S17 and S21 do not apply to it.
     """
@@ -54,7 +55,7 @@ class Cluster(World):
         self.counts = Counter()
         self.requested_runs = Counter()
         self.stop_releases = []
-        self.listed_by_operator = set()
+        self.settled_by_operator = set()
         self.stale_tokens = set()
         self.injector = FaultInjector(self)
         self._store_factory = store_factory
@@ -105,6 +106,20 @@ class Cluster(World):
         """Return the latest record of each of a job's runs that had been written by a true time, by slot."""
         entries = self.entries[: bisect.bisect_right(self.entry_times, at_ms)]
         return {record.slot_ms: record for entry in entries if entry.job == job for record in entry.puts}
+
+    def periods_without_lease(self, job, since_ms, until_ms):
+        """Yield the parts of a period of true time in which no run of a job had a live lease."""
+        lease_ends_ms = {}
+        for at_ms, entry in zip(self.entry_times, self.entries, strict=True):
+            if entry.job != job or not entry.puts or at_ms > until_ms:
+                continue
+            if (free_ms := max([since_ms, *lease_ends_ms.values()])) < at_ms:
+                yield free_ms, at_ms
+            for run in entry.puts:
+                left_ms = run.lease_end_ms - entry.now_ms if run.status == "running" else 0
+                lease_ends_ms[run.slot_ms] = at_ms + left_ms
+        if (free_ms := max([since_ms, *lease_ends_ms.values()])) < until_ms:
+            yield free_ms, until_ms
 
     def faults_between(self, since_ms, until_ms, kinds=DISTURBANCES):
         """Return the planned faults of these kinds that overlap a period of true time."""

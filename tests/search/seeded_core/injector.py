@@ -121,14 +121,17 @@ class FaultInjector:
 
     @contextmanager
     def _noting_losses(self, job):
-        """Note the slots that are waiting before an action, and listed as lost after it."""
+        """Note the waiting slots that an action lists as lost, or rightly skips as overlaps."""
         cluster = self._cluster
         due_ms = cluster.store.job_states([job], 1, 1)[job].facts.due_ms
         yield
         state = cluster.store.job_states([job], 1, 1)[job]
         if due_ms is not None and state.facts.due_ms not in (None, due_ms):
             listed_ms = takewhile(lambda slot_ms: slot_ms < state.facts.due_ms, MissingWork(state).slots(due_ms - 1))
-            cluster.listed_by_operator.update((job, slot_ms) for slot_ms in listed_ms)
+            cluster.settled_by_operator.update((job, slot_ms) for slot_ms in listed_ms)
+            for slot_ms in cluster.plan.job(job).slots(due_ms, min(state.facts.due_ms - 1, cluster.store_ms)):
+                if any(run.started_ms < slot_ms <= run.lease_end_ms for run in state.unfinished):
+                    cluster.settled_by_operator.add((job, slot_ms))
 
     def _perform_action(self, action):
         """Perform an operator action directly on the store, unaffected by network faults."""

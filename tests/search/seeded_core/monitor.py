@@ -199,7 +199,7 @@ class Monitor:
         counts = Counter()
         heartbeats = {}
         for request in requests:
-            if request.kind == "claim":
+            if request.kind in ("claim", "get"):
                 counts[request.job, request.body.slot_ms] += 1
             elif request.kind == "find_jobs":  # Each poll reads several indexes.
                 counts[request.body.index_name, request.body.handler] += 1

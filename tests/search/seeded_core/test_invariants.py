@@ -19,12 +19,13 @@ from tests.search.mutation.table import edit_source
 from tests.search.seeded_core import pairs, runner, split_brain
 from tests.search.seeded_core.branches import BRANCHES
 from tests.search.seeded_core.checks import check_plan
+from tests.search.seeded_core.cluster import Cluster
 from tests.search.seeded_core.generator import MIN_SLOTS, make_plan
 from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
 from tests.search.seeded_core.slow_store import SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS
 from tests.search.seeded_core.store import RecordingStore
 from tests.search.seeded_core.timeline import format_timeline
-from tests.support.harness import START_MS, StoreClock, World
+from tests.support.harness import START_MS, StoreClock, Work, World
 from tests.support.history import History, processes
 from tests.support.tiers import slow_except
 
@@ -69,9 +70,13 @@ def test_invariants_hold_on_a_slow_store_with_more_seeds(seeds, effort):
     "seed",
     [
         pytest.param(347, id="slots queue behind a late run"),
+        pytest.param(445, id="slot waits behind two late runs"),
         pytest.param(720, id="delayed requests hold leases while instances start"),
         pytest.param(734, id="clock step undoes another"),
+        pytest.param(1_008, id="late run starts after a slot was refused"),
+        pytest.param(1_033, id="pause skips a slot that came due during a run"),
         pytest.param(1_447, id="failover restores a run that another has lost"),
+        pytest.param(1_619, id="old failures are read after an outage"),
         pytest.param(1_688, id="hung handler returns after its run has ended"),
         pytest.param(1_892, id="instances disagree about catch_up"),
     ],
@@ -205,6 +210,22 @@ def test_pause_explains_a_waiting_slot_only_by_listing_it(monkeypatch):
         assert f"slot {START_MS + unlisted_ms} of {pairs.JOB} did not run" in violation.text
 
 
+def test_pause_may_pass_over_a_slot_only_if_it_came_due_during_a_run(monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=3_000, min_duration_ms=5_000, max_duration_ms=5_000)
+    job = replace(job, options=job.options | {"catch_up": 0})
+    faults = (
+        Fault("freeze", 2_500, "i0", 4_000),  # The run of the slot at 3,000 then has the only worker from 6,500.
+        Fault("pause", 10_500, duration_ms=1, job=job.name),
+    )
+    plan = replace(plan, jobs=(job,), hosts=plan.hosts[:1], workers=1, faults=faults, settled_ms=6_000, end_ms=30_000)
+    assert check_plan(plan)[1] == []
+
+    monkeypatch.setattr(ranges, "add", lambda *_: ({}, []))
+    (violation,) = check_plan(plan)[1]
+    assert f"slot {START_MS + 6_000} of {job.name} did not run" in violation.text
+
+
 def test_slot_may_wait_for_a_late_run_for_only_one_interval(monkeypatch):
     plan = pairs.base_plan()
     job = replace(plan.jobs[0], interval_ms=1_000, min_duration_ms=700, max_duration_ms=700)
@@ -244,6 +265,19 @@ def test_slot_behind_a_long_late_run_may_be_skipped_as_busy_although_a_worker_is
     monkeypatch.setattr("tests.search.seeded_core.checks._late_run_start_ms", lambda *_: math.inf)
     complaint = f"slot {START_MS + 6_000} of {job.name} as busy, but could have claimed it"
     assert any(complaint in violation.text for violation in check_plan(plan)[1])
+
+
+def test_slot_behind_two_late_runs_may_be_skipped_as_busy_only_without_a_gap_between_them(monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=3_000, options=plan.jobs[0].options | {"catch_up": 0, "max_late": 20})
+    freeze = Fault("freeze", 2_500, "i0", 6_000)  # The slots at 3,000 and 6,000 then run late.
+    plan = replace(plan, jobs=(job,), hosts=plan.hosts[:1], faults=(freeze,), settled_ms=9_000, end_ms=24_000)
+    work = {START_MS + 3_000: Work(1_500), START_MS + 6_000: Work(4_000)}
+    monkeypatch.setattr(Cluster, "_choose_work", lambda _, __, attempt: work.get(attempt.record.slot_ms, Work(10)))
+    assert check_plan(plan)[1] == []
+
+    monkeypatch.setattr(ShardState, "end_wait", lambda *_: None)
+    assert any("as busy, but could have claimed it" in violation.text for violation in check_plan(plan)[1])
 
 
 def test_slot_behind_a_punctual_run_may_not_be_skipped_as_busy(monkeypatch):
