@@ -1,16 +1,16 @@
-"""A run that was handed over completes in the new store or namespace, and a rollback does not repeat it."""
+"""After a switch of stores, a run that was handed over completes, and a rollback neither repeats nor loses work."""
 
 import re
 import threading
 from contextlib import closing, contextmanager
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
 
-from leaselib import At, Every, Scheduler
+from leaselib import At, Every, Scheduler, overview
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command, run_span, section
+from tests.system.backups.manual import run_command, run_span, section, steps_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -60,10 +60,10 @@ class Site:
         return sorted(self.completed)
 
 
-def follow(heading, page, old_url, new_url):
+def follow(heading, page, old_url, new_url, commands="export|import|pause|cancel"):
     """Run the commands of a procedure's steps, from code blocks and code spans alike."""
     _, _, steps = section(heading, page).partition("\n1. ")
-    for name, arguments in re.findall(r"leaselib (export|import|pause|cancel)([^`\n]*)", steps):
+    for name, arguments in re.findall(rf"leaselib ({commands})([^`\n]*)", steps):
         # A command names its store with an example URL or a placeholder, or leaves that to manage.py.
         options = re.sub(r"\S+://\S+|\w*URL", "", arguments)
         assert run_command(f"leaselib {name} URL {options}", URL=new_url if name == "import" else old_url) == 0
@@ -125,3 +125,73 @@ def test_cancelled_runs_wait_for_a_rerun_after_the_old_store_is_resumed(site, da
             assert cancelled.status == "failed"
             assert run_command(f"leaselib rerun URL {job} {cancelled.slot.isoformat()}", URL=database.url) == 0
     assert site.completed == JOBS
+
+
+class Reminders:
+    """A site whose users create, move and delete reminders."""
+
+    def __init__(self, stack):
+        self.sent = []
+        self._stack = stack
+
+    def application(self, url):
+        scheduler = Scheduler(url, jitter=0, poll_interval=0.1)
+        scheduler.handler("remind")(lambda user: self.sent.append(user))
+        self._stack.callback(scheduler.store.close)
+        return scheduler
+
+    def change(self, url, times):
+        """Set the time of each user's reminder. None deletes the reminder."""
+        scheduler = self.application(url)
+        for user, time in times.items():
+            if time is None:
+                scheduler.delete_job(user)
+            else:
+                scheduler.put_job(user, "remind", At(time), kwargs={"user": user})
+
+    def serve(self, url):
+        """Run a worker until no reminder is due."""
+        with self.application(url) as worker:
+
+            def is_settled(view):
+                is_for_later = view.next is not None and view.next > datetime.now(timezone.utc)
+                return view.state == "success" or view.paused or is_for_later
+
+            until(lambda: all(map(is_settled, overview(worker.store))), "the due reminders to be sent")
+
+
+@pytest.mark.parametrize("direction", ["forward", "back"])
+def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, direction):
+    site, old_url = Reminders(stack), database.url
+    now = datetime.now(timezone.utc)
+    earlier, tomorrow = now - timedelta(minutes=1), now + timedelta(days=1)
+    site.change(old_url, {"untouched": now, "advanced": tomorrow, "postponed": now, "withdrawn": now})
+    switch_stores(old_url, new_url)
+    site.change(new_url, {"newer, advanced": now, "newer, withdrawn": now})
+
+    # The rollback returns to the old URL. Only the jobs that the old store lacked are not paused there.
+    changes = {"advanced": now, "postponed": tomorrow, "withdrawn": None, "created": now}
+    changes |= {"newer, advanced": earlier, "newer, withdrawn": None}
+    site.change(old_url, changes)
+    site.serve(old_url)
+    assert sorted(site.sent) == ["created", "newer, advanced"]
+    last_change = {"created last": now}
+    site.change(old_url, last_change)
+
+    abandon, repeat, delete, start = steps_of("Returning to the old store", "stores.md")
+    assert "repeat step 3 above for the old URL" in abandon
+    follow("Switching stores", "stores.md", old_url, new_url, commands="pause|cancel")
+    assert "create, edit and delete the same jobs" in repeat
+    site.change(new_url, changes | last_change)
+    assert "delete each one-off that has succeeded" in delete
+    site.change(new_url, dict.fromkeys(site.sent))
+    assert "or switch again" in start
+    final_url = new_url
+    if direction == "back":
+        final_url = f"{old_url}?namespace=returned"
+        switch_stores(new_url, final_url)
+
+    site.serve(final_url)
+    site.serve(old_url)
+    assert sorted(site.sent) == ["advanced", "created", "created last", "newer, advanced", "untouched"]
+    assert site.application(final_url).view("postponed").state == "waiting"
