@@ -1,9 +1,10 @@
 """Check that stored definitions and run requests have the effects that their callers were told."""
 
 import math
+from itertools import pairwise
 
 from tests.search.workdays import workers
-from tests.search.workdays.day import source_of
+from tests.search.workdays.day import source_of, work_of
 from tests.search.workdays.ledger import listed_slots
 from tests.search.workdays.plan import HEARTBEAT_MS, Definition
 from tests.support.history import Violation
@@ -67,7 +68,10 @@ def _check_run_request(day, call):
     subject = f"the request of {call.name} for {job} at {call.at_ms}"
     ids = {request.id for request in day.entries("request", job) if request.sender == call.name}
     wins = [claim for claim in day.entries("claim", job) if claim.outcome == "won" and claim.request_id in ids]
-    slots_ms = sorted({win.slot_ms for win in wins})
+    started_ms = {win.slot_ms for win in wins}
+    if _was_served_by_takeover(day, call):
+        started_ms.add(call.started_slot_ms)
+    slots_ms = sorted(started_ms)
     if len(slots_ms) > 1 or (call.error is None and slots_ms != [call.started_slot_ms]):
         yield Violation("S35", f"{subject} started the runs {slots_ms}, and returned {vars(call)}")
     elif call.error is not None and call.refusal and slots_ms:
@@ -78,6 +82,23 @@ def _check_run_request(day, call):
         expected_ms = handler_call.slot_ms if call.slot_ms is None else call.slot_ms
         if handler_call.slot_ms in slots_ms and handler_call.seen_slot_ms != expected_ms:
             yield Violation("S35", f"{subject} was for slot {call.slot_ms}, but ran {handler_call.seen_slot_ms}")
+
+
+def _was_served_by_takeover(day, call):
+    """Return whether a rerun returned a dead run of the requested slot, which was taken over while the caller waited.
+
+    A rerun continues such a run instead of starting another. The takeover's claim does not name the request.
+    """
+    if call.error is not None:
+        return False
+    attempts = [attempt for attempt in day.entries("attempt", call.job) if attempt.slot_ms == call.started_slot_ms]
+    for previous, takeover in pairwise(attempts):
+        was_dead = previous.ended_ms <= takeover.at_ms
+        began_during_call = call.at_ms <= takeover.at_ms <= call.ended_ms
+        does_requested_work = work_of(takeover) == call.slot_ms
+        if was_dead and began_during_call and does_requested_work:
+            return True
+    return False
 
 
 def _check_refusal(day, call, subject, *, was_stored):

@@ -71,6 +71,10 @@ def work_of(attempt) -> int:
     return attempt.slot_ms if attempt.rerun_of_ms is None else attempt.rerun_of_ms
 
 
+def is_cancelled(run) -> bool:
+    return (run.error or "").startswith("cancelled by ")
+
+
 def _paused_periods(entries):
     """Yield the periods that a series of stored pauses covers. Each lasts until its end or until it is replaced."""
     changes = [next(same) for _, same in groupby(entries, lambda entry: entry.pause)]

@@ -15,7 +15,7 @@ import math
 from collections import defaultdict
 from itertools import pairwise
 
-from tests.search.workdays.day import TRIED, work_of
+from tests.search.workdays.day import TRIED, is_cancelled, work_of
 from tests.search.workdays.overlaps import (
     blocking_attempts,
     is_skipped_by_pause,
@@ -107,13 +107,9 @@ def _fate(day, job, slot_ms):
         return "displaced" if attempts else "lost"
     return (
         "cancelled"
-        if any(run.slot_ms == slot_ms and _is_cancelled(run) for run in day.entries("run", job))
+        if any(run.slot_ms == slot_ms and is_cancelled(run) for run in day.entries("run", job))
         else "failed"
     )
-
-
-def _is_cancelled(run):
-    return (run.error or "").startswith("cancelled by ")
 
 
 class _Account:
@@ -191,7 +187,7 @@ def _check_held_work(day, job):
         subject = f"`{command}` reran slot {rerun.rerun_of_ms} of {job} at {rerun.at_ms}"
         tries = [one for one in attempts if work_of(one) == rerun.rerun_of_ms and one.slot_ms < rerun.slot_ms]
         last = runs.get(tries[-1].slot_ms) if tries else None
-        if is_bulk and last and _is_cancelled(last) and (last.ended_ms or math.inf) < client.at_ms:
+        if is_bulk and last and is_cancelled(last) and (last.ended_ms or math.inf) < client.at_ms:
             yield Violation("S46", f"{subject}, although its last try was cancelled")
         for call in day.entries("call", job):
             if call.seen_slot_ms == rerun.rerun_of_ms and _was_known_as_hung(day, call, client.at_ms, rerun.at_ms):

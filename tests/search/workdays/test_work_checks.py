@@ -1,4 +1,7 @@
-"""The checkers count work that the store has not accepted. Few workdays have such a late return, so journals do."""
+"""The checkers count work that the store has not accepted, and let a cancelled one-off hold its job out of repairs.
+
+Few workdays have such a late return or such a one-off, so these tests write their own journals.
+"""
 
 import pytest
 
@@ -86,3 +89,50 @@ def test_slot_may_leave_the_list_only_after_a_call_has_done_its_work(status, end
         record(0, is_lost=True), *attempt("rerun", 5_000, 5_000, status, **ending), record(unlisted_ms, is_lost=False)
     )
     assert ("S43" in {violation.id for violation in check_ledger(day, "job")}) != (is_done and unlisted_ms == 7_000)
+
+
+# A job that has lost slot 0, and has then become a one-off
+
+ONE_OFF_MS = 10_000
+REPAIRS_MS = 100_000
+CANCELLED = "cancelled by operator"
+
+
+def one_off_record(at_ms, *, due_ms=ONE_OFF_MS, is_lost=True):
+    return {**record(at_ms, is_lost=is_lost), "schedule": [0, due_ms], "due_ms": due_ms}
+
+
+def ended_run(slot_ms, error, *, rerun_of_ms=None):
+    status = "failed" if error else "success"
+    shared = {"job": "job", "slot_ms": slot_ms, "at_ms": slot_ms, "status": status}
+    return [
+        {"kind": "claim", "outcome": "won", "reason": "scheduled" if rerun_of_ms is None else "manual", **shared},
+        {"kind": "attempt", "token": str(slot_ms), "rerun_of_ms": rerun_of_ms, **shared},
+        {"kind": "run", "error": error, **shared},
+    ]
+
+
+CANCELLED_RUN = ended_run(ONE_OFF_MS, CANCELLED)
+RECURRING_RECORD = {**record(20_000, is_lost=True), "schedule": [30_000, 0], "due_ms": 30_000}
+
+
+@pytest.mark.parametrize(
+    ("entries", "expected"),
+    [
+        pytest.param(CANCELLED_RUN, [], id="cancelled"),
+        pytest.param([*CANCELLED_RUN, *ended_run(200_000, None, rerun_of_ms=ONE_OFF_MS)], [], id="redone afterwards"),
+        pytest.param([*CANCELLED_RUN, *ended_run(20_000, None, rerun_of_ms=ONE_OFF_MS)], ["L23"], id="redone before"),
+        pytest.param(ended_run(ONE_OFF_MS, "HandlerError"), ["L23"], id="failed"),
+        pytest.param(ended_run(ONE_OFF_MS, None), ["L23"], id="succeeded"),
+        pytest.param([*CANCELLED_RUN, one_off_record(20_000, due_ms=30_000)], ["L23"], id="new time"),
+        pytest.param([RECURRING_RECORD, *ended_run(30_000, CANCELLED)], ["L23"], id="recurs again"),
+        pytest.param([*CANCELLED_RUN, one_off_record(200_000, is_lost=False)], ["L23"], id="slot leaves the list"),
+    ],
+)
+def test_repair_may_leave_a_lost_slot_listed_only_while_the_one_off_is_cancelled(entries, expected):
+    day = day_with(
+        one_off_record(5_000),
+        *entries,
+        {"kind": "listed", "at_ms": REPAIRS_MS, "job": "job", "lost_count": 1, "failed_ms": []},
+    )
+    assert [violation.id for violation in check_work(day, "job")] == expected

@@ -39,6 +39,17 @@ def test_queued_slots_are_listed_and_stalled_calls_are_not_repeated(seed):
 
 
 @pytest.mark.release
+def test_cancelled_one_off_holds_the_lost_slots_of_its_job_out_of_repairs():
+    assert_days_pass("memory", [1_012], new_store=list)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", [4_057, 4_083])
+def test_takeover_serves_the_rerun_of_a_dead_run(seed):
+    assert_days_pass("memory", [seed], new_store=list)
+
+
+@pytest.mark.release
 def test_digest_depends_on_the_actions_but_not_on_the_process():
     first, second = (run_day(2_022)[0].digest for _ in range(2))
     assert first == second != run_day(2_022, action_indexes=range(3))[0].digest

@@ -7,7 +7,7 @@ import math
 from collections import defaultdict
 from itertools import combinations, pairwise
 
-from tests.search.workdays.day import TRIED, work_of
+from tests.search.workdays.day import TRIED, is_cancelled, work_of
 from tests.search.workdays.ledger import listed_slots
 from tests.search.workdays.plan import RECORDING_MS
 from tests.support.history import Violation
@@ -66,7 +66,7 @@ def _check_repairs(day, listed, done):
     has_instance = any(last_ms == day.end_ms for _, _, last_ms in day.attendances(job))
     if not has_instance or records[-1].schedule is None or any(end_ms > listed.at_ms for _, end_ms in day.pauses(job)):
         return
-    lost = listed_slots(records[0])
+    lost = listed_slots(records[0]) - _held_by_cancelled_one_off(day, job, listed.at_ms)
     if listed.lost_count < (count := len(listed_slots(records[0], without=TRIED))):
         yield Violation("L23", f"{job} had {count} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
     failed = {slot_ms for slot_ms in listed.failed_ms if not _was_withdrawn(day, job, slot_ms)}
@@ -74,6 +74,34 @@ def _check_repairs(day, listed, done):
     for kind, slots_ms in (("lost", lost), ("failed", failed - set(dismissed_slots(day, job)))):
         if missing := sorted(slots_ms - done):
             yield Violation("L23", f"the {kind} slots {missing[:5]} of {job} have not succeeded after the bulk repairs")
+
+
+def _held_by_cancelled_one_off(day, job, repairs_began_ms):
+    """Return the lost slots that the repairs rightly left on the list, because the job is a cancelled one-off.
+
+    Such slots date from when the job recurred. A rerun uses the current arguments, so it would do the cancelled work.
+    """
+    (repaired,) = day.entries("repaired")
+    record = day.records_between(job, repairs_began_ms, repaired.at_ms)[-1]
+    interval_ms, _ = record.schedule
+    if interval_ms:
+        return set()
+
+    last_try = _last_try_of_one_off(day, job, record.schedule, repairs_began_ms)
+    if last_try is None or not is_cancelled(last_try):
+        return set()
+    return {slot_ms for slot_ms in listed_slots(record, without=TRIED) if slot_ms < last_try.slot_ms}
+
+
+def _last_try_of_one_off(day, job, schedule, by_ms):
+    """Return the latest run or rerun of a one-off that had started by a time, or None."""
+    # The slot can differ from the schedule's time, because it must follow the job's earlier runs.
+    own_slots_ms = {record.due_ms for record in day.entries("record", job) if record.schedule == schedule}
+    runs = {run.slot_ms: run for run in day.entries("run", job)}
+    for attempt in reversed(day.entries("attempt", job)):
+        if attempt.at_ms <= by_ms and work_of(attempt) in own_slots_ms:
+            return runs.get(attempt.slot_ms)
+    return None
 
 
 def _needing_no_repair(day, job, schedule):
