@@ -133,13 +133,6 @@ def test_resent_takeover_wins_the_same_attempt(driver: StoreDriver) -> None:
     assert (reported_run(resent).attempt, reported_run(resent).fence) == (2, reported_run(second).fence)
 
 
-def test_resent_claim_does_not_undo_a_release(driver: StoreDriver) -> None:
-    first = driver.win()
-    assert driver.release(first)
-    with driver.assert_unchanged():
-        assert driver.resend(first).outcome == "running"
-
-
 def test_resent_claim_loses_after_a_takeover(driver: StoreDriver) -> None:
     first = driver.win()
     driver.expire(first)

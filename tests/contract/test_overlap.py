@@ -54,17 +54,6 @@ def test_overlap_option_of_the_claimant_applies(driver: StoreDriver) -> None:
     assert driver.claim(1, overlap="allow").outcome == "won"
 
 
-def test_takeover_is_refused_while_another_run_is_live(driver: StoreDriver) -> None:
-    older = driver.win(0, overlap="allow", lease=90)
-    newer = driver.win(1, overlap="allow", lease=5)
-    driver.expire(newer)
-    with driver.assert_unchanged():
-        response = driver.claim(1, takeover_of=1)
-    assert (response.outcome, response.run) == ("overlap", driver.run(0))
-    assert driver.finish(older)
-    assert driver.claim(1, takeover_of=1).outcome == "won"
-
-
 def test_future_run_does_not_supersede_after_the_clock_is_set_back(driver: StoreDriver) -> None:
     driver.clock.step(3600)
     driver.complete(3600)

@@ -19,6 +19,17 @@ def test_newer_slot_is_refused_while_an_older_run_is_live(driver: StoreDriver) -
     assert (response.outcome, response.run) == ("overlap", driver.run(0))
 
 
+def test_takeover_is_refused_while_another_run_is_live(driver: StoreDriver) -> None:
+    older = driver.win(0, overlap="allow", lease=90)
+    newer = driver.win(1, overlap="allow", lease=5)
+    driver.expire(newer)
+    with driver.assert_unchanged():
+        response = driver.claim(1, takeover_of=1)
+    assert (response.outcome, response.run) == ("overlap", driver.run(0))
+    assert driver.finish(older)
+    assert driver.claim(1, takeover_of=1).outcome == "won"
+
+
 def test_slots_that_come_due_during_a_run_are_skipped(job):
     job.work = Work(25_000)
     job.start_first_run(every=10, backups=1)

@@ -29,6 +29,13 @@ def test_released_lease_cannot_be_renewed_or_finished(driver: StoreDriver) -> No
     assert driver.win(takeover_of=1).outcome == "won"
 
 
+def test_resent_claim_does_not_undo_a_release(driver: StoreDriver) -> None:
+    first = driver.win()
+    assert driver.release(first)
+    with driver.assert_unchanged():
+        assert driver.resend(first).outcome == "running"
+
+
 def test_handler_that_raises_after_the_stop_signal_is_handed_over(job):
     job.work = Work(600_000, abort_delay_ms=3_000)
     runner = job.start_first_run(backups=1)

@@ -2,9 +2,10 @@
 
 import pytest
 
+from leaselib import At
 from leaselib._util.clock import from_ms
 from tests.lease_rules.one_job import HOUR
-from tests.support.core_scenarios import LEASE_MS, TAKEOVER_BOUND_MS, create_dead_run, running_attempt
+from tests.support.core_scenarios import LEASE_MS, TAKEOVER_BOUND_MS, create_dead_run, hourly, running_attempt
 from tests.support.harness import START_MS, Work, World, spec
 
 # Unfinished runs
@@ -20,6 +21,22 @@ def test_start_makes_the_instance_a_backup_of_a_live_run():
     world.advance(LEASE_MS + 10_000)
     assert world.run(START_MS).attempt == 2
     assert a.summary("start") == [("start", "takeover")]
+
+
+def test_run_whose_lease_ends_after_the_start_is_taken_over():
+    """This is the last run of its schedule, so the restarted instance relies on its scan for expired leases."""
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    once = hourly()._replace(schedule=At(from_ms(START_MS)))
+    runner = world.instance(once, name="runner")
+    world.advance(100)
+    other = world.instance(once, name="other")
+    world.advance(2_000)
+    runner.kill()
+    other.kill()
+    restarted = world.instance(once, name="restarted")
+    world.advance(TAKEOVER_BOUND_MS)
+    assert restarted.summary("start") == [("start", "takeover")]
 
 
 def test_start_takes_over_a_dead_run_that_is_still_the_latest():

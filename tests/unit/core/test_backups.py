@@ -74,21 +74,6 @@ def test_attempt_that_has_died_since_the_scan_is_not_reported_as_locked():
     assert (a.events("store_error"), [event.attempt for event in a.events("start")]) == ([], [3])
 
 
-def test_restarted_runner_leaves_the_last_run_of_a_schedule_to_the_scan():
-    world = World()
-    world.work = lambda instance, attempt: Work(600_000)
-    once = hourly()._replace(schedule=At(from_ms(START_MS)))
-    runner = world.instance(once, name="runner")
-    world.advance(100)
-    other = world.instance(once, name="other")
-    world.advance(2_000)
-    runner.kill()
-    other.kill()
-    restarted = world.instance(once, name="restarted")
-    world.advance(TAKEOVER_BOUND_MS)
-    assert restarted.summary("start") == [("start", "takeover")]
-
-
 def test_only_the_latest_live_runs_of_a_job_are_remembered(monkeypatch):
     monkeypatch.setattr(takeover, "MAX_LIVE_RUNS_PER_JOB", 2)
     world = World()

@@ -59,3 +59,24 @@ edit(
     "if False:",
     LeaseRules(),
 )
+edit(
+    "takeover_ignores_another_live_run",
+    "_model.rules.claims:decide_existing_run",
+    'if request.overlap == "skip" and',
+    "if False and",
+    LeaseRules(),
+)
+edit(
+    "resent_claim_renews_a_released_lease",
+    "_model.rules.claims:decide_existing_run",
+    "if run.released:",
+    "if False:",
+    LeaseRules(),
+)
+edit(
+    "run_that_dies_after_the_start_is_left",
+    "_core.jobs.planning:_is_left_at_start",
+    "return was_dead_at_start and not plan.takeovers",
+    "return not plan.takeovers",
+    LeaseRules(),
+)

@@ -25,6 +25,20 @@ edit(
     LeaseRules("redis"),
 )
 edit(
+    "lua_takeover_ignores_another_live_run",
+    "lua",
+    "if live_run then return 'overlap', live_run end",
+    "",
+    LeaseRules("redis"),
+)
+edit(
+    "lua_resent_claim_renews_a_released_lease",
+    "lua",
+    "if run.released then return 'running', run end",
+    "",
+    LeaseRules("redis"),
+)
+edit(
     "lua_ignores_overlaps",
     "lua",
     "find_blocking_run(snapshot.running, request)",
@@ -66,6 +80,20 @@ edit(
     "sql",
     "r.token = p_token AND r.status = 'running' AND NOT r.released",
     "r.token = p_token AND r.status = 'running'",
+    LeaseRules("postgres"),
+)
+edit(
+    "sql_takeover_ignores_another_live_run",
+    "sql",
+    "WHEN request.skip_overlap AND (snapshot.live_run).slot_ms IS NOT NULL THEN 'overlap'",
+    "",
+    LeaseRules("postgres"),
+)
+edit(
+    "sql_resent_claim_renews_a_released_lease",
+    "sql",
+    "CASE WHEN run.released THEN 'running' ELSE 'renew' END",
+    "'renew'",
     LeaseRules("postgres"),
 )
 edit(
