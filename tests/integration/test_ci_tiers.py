@@ -21,6 +21,11 @@ STORES_AND_FRAMEWORKS = (
     "tests/integration/sqlite/",
     "tests/lease_rules/",
 )
+WHOLE_SITES = (
+    "tests/integration/frameworks/test_example_",
+    "tests/integration/frameworks/test_production_settings.py",
+)
+"""These tests serve a whole site for up to a minute each, so one case of each file suffices on each commit."""
 
 
 def collect(arguments):
@@ -38,10 +43,18 @@ def cases_run_by(file):
     return [case for arguments in commands for case in collect(shlex.split(arguments))]
 
 
-def functions_of(cases):
-    return {case.partition("[")[0] for case in cases if case.startswith(STORES_AND_FRAMEWORKS)}
+def subjects_of(cases):
+    """Return the files and test functions among these cases that need a case on each commit."""
+    subjects = set()
+    for case in cases:
+        if case.startswith(WHOLE_SITES):
+            subjects.add(case.partition("::")[0])
+        elif case.startswith(STORES_AND_FRAMEWORKS):
+            subjects.add(case.partition("[")[0])
+    return subjects
 
 
+@pytest.mark.release
 def test_each_case_runs_in_one_tier_and_each_store_or_framework_test_on_each_commit():
     on_each_commit = cases_run_by("README.md") + cases_run_by(".ci/run")
     before_a_release = cases_run_by(".ci/release")
@@ -50,7 +63,7 @@ def test_each_case_runs_in_one_tier_and_each_store_or_framework_test_on_each_com
     runs = Counter(on_each_commit + before_a_release)
     assert {case: runs[case] for case in everything if runs[case] != 1} == {}
 
-    only_before_a_release = functions_of(everything) - functions_of(on_each_commit)
+    only_before_a_release = subjects_of(everything) - subjects_of(on_each_commit)
     assert only_before_a_release == set(), "Mark one case of each of these `slow` instead of `release`."
 
 

@@ -30,7 +30,7 @@ def replay(arguments):
             "stress --seed 0 --workload restarts",
             "workdays --seed 4001",
         ],
-        "seeded_core --seed 1",
+        "random_operations --seed 1",
     ),
 )
 def test_seed_is_replayed(arguments):

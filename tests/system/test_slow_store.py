@@ -12,6 +12,7 @@ from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries
 from tests.support.cluster import Cluster
 from tests.support.proxy import Proxy
+from tests.support.tiers import release_except
 from tests.system.chaos.runner import STORES, dedicated_store
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
@@ -42,7 +43,7 @@ class Backup:
             self._proxy.reset_all()  # The handshakes are slow too.
 
 
-@pytest.fixture(params=STORES)
+@pytest.fixture(params=release_except(STORES, "postgres"))
 def cluster_and_proxy(request, tmp_path):
     with contextlib.ExitStack() as stack:
         url, server = stack.enter_context(dedicated_store(request.param, tmp_path))

@@ -99,6 +99,7 @@ def assert_has_stopped_polling(page):
     expect(page.locator("progress, meta[http-equiv=refresh]")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_page_shows_progress_and_then_the_result_or_a_failure(web, browser, tmp_path):
     machine = worker_machine(web, tmp_path / "worker")
     larger_than_a_result = MARKUP + "x" * 20_000
@@ -154,7 +155,7 @@ def test_another_worker_finishes_the_export_of_a_killed_one(web, browser, tmp_pa
         assert web.wait_for_success(page.url.rpartition("/")[2]).attempt > 1
 
 
-@pytest.mark.parametrize("web", release_except([FlaskExample, DjangoExample], FlaskExample), indirect=True)
+@pytest.mark.release
 def test_page_shows_only_exports_and_keeps_polling_in_an_outage(web, browser):
     with ExitStack() as redis:
         store = redis.enter_context(web.using_store("redis"))

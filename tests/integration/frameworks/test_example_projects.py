@@ -78,6 +78,7 @@ def interrupt_a_run(example, store, job, interrupt):
     assert example.wait_for_success(job).attempt > 1
 
 
+@pytest.mark.release
 def test_jobs_survive_chores(example, example_store):
     store = example_store
     example.build()

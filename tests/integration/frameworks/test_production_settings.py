@@ -106,7 +106,8 @@ def release_0_6(tmp_path):
     return extract_release("3eda18c0", tmp_path)
 
 
-@pytest.mark.parametrize("name", release_except(["flask", "django_pool"], "django_pool"))
+@pytest.mark.release
+@pytest.mark.parametrize("name", ["flask", "django_pool"])
 def test_release_0_6_shares_connections_between_workers(tmp_path, release_0_6, name):
     def check_repeatedly(site):
         for _ in range(4):  # The fault shows only if two workers use an inherited connection at the same moment.
@@ -119,6 +120,7 @@ def test_release_0_6_shares_connections_between_workers(tmp_path, release_0_6, n
         check_repeatedly(site)
 
 
+@pytest.mark.release
 def test_release_0_6_leaks_connections(tmp_path, release_0_6):
     with (
         deploy(tmp_path / "project", SETUPS["django"], checkout=release_0_6, preload=False, **PACE) as site,

@@ -122,7 +122,7 @@ def reports_cluster_down(cluster, node):
         admin.config_set("cluster-require-full-coverage", "no")
 
 
-@pytest.mark.parametrize("fault", [password_changed, reports_cluster_down])
+@pytest.mark.parametrize("fault", [pytest.param(password_changed, marks=pytest.mark.release), reports_cluster_down])
 def test_refusing_node_stops_only_its_jobs(cluster, fault):
     node = cluster.other_node(cluster.owner(EPOCH_KEY))
     affected, others = split_jobs(cluster, node)

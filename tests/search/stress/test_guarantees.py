@@ -24,7 +24,7 @@ def assert_guarantees(workload, seeds, backend, new_store):
             pytest.param("memory", name, marks=() if name in ("busy", "restarts") else pytest.mark.release)
             for name in WORKLOADS
         ),
-        ("redis", "restarts"),
+        pytest.param("redis", "restarts", marks=pytest.mark.release),
     ],
 )
 def test_guarantees_hold(workload, backend, new_store, effort):

@@ -389,7 +389,7 @@ def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, mon
     monitor.expect("/1/start", "/1")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("path", "recurs", "sources"),
     [
