@@ -160,6 +160,15 @@ class Reminders:
             until(lambda: all(map(is_settled, overview(worker.store))), "the due reminders to be sent")
 
 
+def go(direction, old_url, new_url):
+    """End a rollback in the new store or in an unused namespace of the old one, and return that URL."""
+    if direction == "forward":
+        return new_url
+    returned_url = f"{old_url}?namespace=returned"
+    switch_stores(new_url, returned_url)
+    return returned_url
+
+
 @pytest.mark.parametrize("direction", ["forward", "back"])
 def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, direction):
     site, old_url = Reminders(stack), database.url
@@ -179,19 +188,39 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     site.change(old_url, last_change)
 
     abandon, repeat, delete, start = steps_of("Returning to the old store", "stores.md")
-    assert "repeat step 3 above for the old URL" in abandon
+    assert "in the old store again" in abandon
     follow("Switching stores", "stores.md", old_url, new_url, commands="pause|cancel")
     assert "create, edit and delete the same jobs" in repeat
     site.change(new_url, changes | last_change)
     assert "delete each one-off that has succeeded" in delete
     site.change(new_url, dict.fromkeys(site.sent))
     assert "or switch again" in start
-    final_url = new_url
-    if direction == "back":
-        final_url = f"{old_url}?namespace=returned"
-        switch_stores(new_url, final_url)
+    final_url = go(direction, old_url, new_url)
 
     site.serve(final_url)
     site.serve(old_url)
     assert sorted(site.sent) == ["advanced", "created", "created last", "newer, advanced", "untouched"]
     assert site.application(final_url).view("postponed").state == "waiting"
+
+
+@pytest.mark.parametrize("direction", ["forward", "back"])
+def test_slot_that_ran_during_a_rollback_is_not_caught_up(database, new_url, stack, direction):
+    site, old_url = Reminders(stack), database.url
+    new, old = site.application(new_url), site.application(old_url)
+    # Connect first, so that both jobs are stored before their slot.
+    assert new.store.jobs() == old.store.jobs() == []
+    daily = Every(days=1, start=datetime.now(timezone.utc) + timedelta(seconds=3))
+    for scheduler in (new, old):
+        scheduler.put_job("digest", "remind", daily, kwargs={"user": "digest"})
+    with old:
+        until(lambda: site.sent, "the slot to run under the old URL")
+
+    assert "Pause and resume" in steps_of("Returning to the old store", "stores.md")[2]
+    for action in ("pause", "resume"):
+        assert run_command(f"leaselib {action} URL digest", URL=new_url) == 0
+    final_url = go(direction, old_url, new_url)
+
+    # The run of a later job shows that the worker has looked for work.
+    site.change(final_url, {"probe": datetime.now(timezone.utc)})
+    site.serve(final_url)
+    assert site.sent == ["digest", "probe"]
