@@ -98,7 +98,8 @@ INVARIANTS = {
     "can be rerun, and a successful rerun takes it off the list.",
     "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed. A failed "
     "extra run and a cancelled run need nothing, and a one-off needs one success after its time. Once a "
-    "recurring job has become a one-off, its earlier failures need no rerun.",
+    "recurring job has become a one-off, its earlier failures need no rerun. If that one-off is cancelled, its "
+    "earlier lost slots only have to stay listed.",
     "L24": "Healthy instances get an attempt of most runs that kill an instance and each of its restarts.",
     "L25": "A dead run that no instance has taken over keeps no request from starting. One repair does its work and "
     "that of the lost slots.",
