@@ -17,7 +17,17 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from harness.chart import Column, Row, draw
-from harness.common import STORES, markdown_table, medians, missing_packages, number, store_url, versions
+from harness.common import (
+    STORES,
+    markdown_table,
+    measure_rounds,
+    median_figures,
+    medians,
+    missing_packages,
+    number,
+    store_url,
+    versions,
+)
 from harness.libraries import BACKLOGS, LIBRARIES
 from harness.processes import Figures, measure, measure_backlog, throughput
 
@@ -29,8 +39,9 @@ PACKAGES = ("apscheduler", "huey", "celery", "celery-redbeat", "procrastinate")
 SECONDS = 2
 THROUGHPUT_SECONDS = 6
 """An overloaded instance needs up to four seconds to run each job once, and the measurement must cover that."""
+THROUGHPUT = Column("runs", "Runs", "maximum per second", more_is_better=True)
 SCHEDULED_COLUMNS = [
-    Column("runs", "Runs", "maximum per second", more_is_better=True),
+    THROUGHPUT,
     Column("late", "Delay", "ms"),
     Column("cpu", "CPU time", "s per 1,000 runs"),
 ]
@@ -52,11 +63,22 @@ CHART_NOTES = [
 def compare_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:
     """Measure jobs that are due every second. Duplicates are counted once, because they are not a matter of speed."""
     pairs = _pairs(servers, peers, lambda kind, name: kind in LIBRARIES[name].saturating_jobs)
-    results = medians({pair: partial(_measure_scheduled, *pair, servers[pair[0]]) for pair in pairs}, rounds)
+    measurements = {pair: partial(_measure_scheduled, *pair, servers[pair[0]]) for pair in pairs}
+    results = summarize_rounds(measure_rounds(measurements, rounds))
     for (kind, name), figures in results.items():
         if kind != "memory":
             both = measure(name, kind, servers[kind], 20, SECONDS, instances=2)
             figures.update(slots=both["slots"], twice=both["twice"])
+    return results
+
+
+def summarize_rounds(rounds: Mapping[tuple[str, str], Sequence[Figures]]) -> Results:
+    """Return the medians, with the range of each library's ratio to leaselib's throughput in the same round."""
+    results = {}
+    for (kind, name), their_rounds in rounds.items():
+        our_rounds = rounds[kind, "leaselib"]
+        ratios = [theirs["runs"] / ours["runs"] for theirs, ours in zip(their_rounds, our_rounds, strict=True)]
+        results[kind, name] = {**median_figures(their_rounds), "min_ratio": min(ratios), "max_ratio": max(ratios)}
     return results
 
 
@@ -102,7 +124,10 @@ def _cell(row: Row, column: Column) -> str:
     value = row.figures.get(column.key, math.inf)
     if column is DUPLICATES or row.figures is row.ours or math.isinf(value):
         return text
-    return f"{text} ({number(value / row.ours[column.key])}×)"
+    ratio = f"{number(value / row.ours[column.key])}×"
+    if column is THROUGHPUT:
+        ratio += f", {number(row.figures['min_ratio'])}–{number(row.figures['max_ratio'])}"
+    return f"{text} ({ratio})"
 
 
 def scheduled_table(results: Results) -> str:

@@ -3,7 +3,7 @@
     python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] ...
 
 Run it on an idle Linux machine. Each part is saved as soon as it has been measured. The page names the setup once.
-When the setup changes, each section names its old one until it is measured again.
+A section that was measured with another setup names its own.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from bench_storage import storage_table
 from failover import trials
 from failover.chart import TITLE, failover_chart
 from failover.results import Results, fault_tables, rolling_table
-from harness.common import PREVIOUS_VERSION, STORES, number, require_packages, store_url, versions
+from harness.common import PREVIOUS_VERSION, STORES, markdown_table, number, require_packages, store_url, versions
 from harness.libraries import LIBRARIES
 
 import leaselib
@@ -39,7 +39,6 @@ HERE = Path(__file__).parent
 PAGE = HERE / "README.md"
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
-HEADLINE = r"(?s)One process starts .*?(?=\nThe ratios vary)"
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
 SETUP = "The setup was:"
 SECTION = r"(?s)<!-- begin (\S+) -->\n\n(.*?)\n\n<!-- end \1 -->"
@@ -54,6 +53,10 @@ def replace(page: Path, pattern: str, text: str) -> None:
     page.write_text(updated, "utf-8")
 
 
+def read_sections(page: Path) -> dict[str, str]:
+    return dict(re.findall(SECTION, page.read_text("utf-8")))
+
+
 def write_section(name: str, text: str, page: Path = PAGE) -> None:
     """Replace the text between a section's two markers."""
     begin, end = f"<!-- begin {name} -->", f"<!-- end {name} -->"
@@ -62,7 +65,7 @@ def write_section(name: str, text: str, page: Path = PAGE) -> None:
 
 def write_setup(setup: str, page: Path = PAGE) -> None:
     """Name the page's setup. If it has changed, move the old one into the sections that were measured with it."""
-    sections = dict(re.findall(SECTION, page.read_text("utf-8")))
+    sections = read_sections(page)
     old_setup = sections.pop("setup")
     if old_setup.split() == setup.split():
         return
@@ -72,23 +75,37 @@ def write_setup(setup: str, page: Path = PAGE) -> None:
     write_section("setup", setup, page)
 
 
+def write_part(name: str, tables: str, setup: str, page: Path = PAGE) -> None:
+    """Write a part's tables, followed by their setup unless it is the page's."""
+    page_setup = read_sections(page)["setup"]
+    if page_setup.split() != setup.split():
+        tables += f"\n\n{setup}"
+    write_section(name, tables, page)
+
+
 def headline(results: bench_peers.Results) -> str:
     """Compare the throughput with that of the fastest other library, on each store that instances can share."""
-    comparisons = []
+    rows = []
     for kind in ("sqlite", "redis", "postgres"):
         rates = {name: figures["runs"] for (store, name), figures in results.items() if store == kind}
         own_rate = rates.pop("leaselib")
-        peer = max(rates, key=rates.__getitem__)
-        comparisons.append(
-            f"{number(own_rate / rates[peer])} times as fast as {LIBRARIES[peer].title} on {STORES[kind]}"
-        )
-    sqlite, redis, postgres = comparisons
-    text = (
-        f"One process starts short scheduled runs {sqlite}, {redis}, and {postgres}. Each is the fastest other library "
-        f"[measured](benchmarks/README.md#scheduled-jobs) on that store. "
-        f"These figures are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
+        fastest = max(rates, key=rates.__getitem__)
+        theirs = results[kind, fastest]
+        # The results have their ratio to us, and this table has ours to them.
+        lowest, highest = 1 / theirs["max_ratio"], 1 / theirs["min_ratio"]
+        ratio = f"{number(own_rate / theirs['runs'])}× ({number(lowest)}–{number(highest)})"
+        rows.append([STORES[kind], LIBRARIES[fastest].title, ratio, "Yes" if theirs["twice"] else "No"])
+    heads = [
+        "Store",
+        "Fastest other library",
+        "leaselib's ratio to it (range)",
+        "Two of its instances ran a slot twice",
+    ]
+    introduction = (
+        "The table compares how many [short scheduled runs](benchmarks/README.md#scheduled-jobs) one process starts "
+        f"per second.\nIts figures are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
     )
-    return textwrap.fill(text, 130, break_on_hyphens=False)
+    return f"{introduction}\n\n{markdown_table(heads, rows, text_columns=len(heads))}"
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
@@ -113,7 +130,7 @@ def render_failover(results: Results) -> str:
 def scheduled(servers: Servers, options: argparse.Namespace) -> str:
     results = bench_peers.compare_scheduled(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
     (HERE / "peers.svg").write_text(bench_peers.scheduled_chart(results), "utf-8")
-    replace(HERE.parent / "README.md", HEADLINE, headline(results))
+    write_section("scheduled", headline(results), HERE.parent / "README.md")
     return bench_peers.scheduled_table(results)
 
 
@@ -182,6 +199,7 @@ def main() -> None:
         replace(PAGE, tables, f"\n\n{render_failover(results)}\n\n")
         return
     require_packages(package for name in options.parts for package in PARTS[name].packages)
+    measures_all_parts = set(options.parts) == set(PARTS)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
         setup = describe_setup(servers)
@@ -190,8 +208,9 @@ def main() -> None:
             began = time.monotonic()
             tables = PARTS[name].measure(servers, options)
             print(tables, flush=True)
-            write_setup(setup)
-            write_section(name, tables)
+            if measures_all_parts:
+                write_setup(setup)
+            write_part(name, tables, setup)
             print(f"{name} took {time.monotonic() - began:.0f} s at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
 
 
