@@ -15,6 +15,9 @@ SLOT = datetime(2031, 3, 4, 3, tzinfo=timezone.utc)
 EXTRA_SLOT = SLOT + timedelta(minutes=5)
 NEWER_SLOT = SLOT + timedelta(minutes=10)
 
+STEPS = steps_of("A crashed run was not taken over", "troubleshooting.md")
+REPAIR, SHOW_RUNS, RERUN_SLOT = pages.code_spans(STEPS[0] + STEPS[1])
+
 
 class Site:
     """One instance with a job that is due every ten minutes. The instance ends during the run of `left_slot`."""
@@ -43,20 +46,24 @@ class Site:
         self.simulation.advance(15)
         assert self._left_slot not in self.done
 
-    def command(self, line):
+    def command(self, line, exit_code=0):
         line = line.replace("URL JOB", "report").replace("SLOT", self._left_slot.isoformat())
-        assert run_command(line.split()[1:], "sqlite:///jobs.db", self.simulation.store) == 0
+        assert run_command(line.split()[1:], "sqlite:///jobs.db", self.simulation.store) == exit_code
         return self._capsys.readouterr().out
 
     def follow_steps(self):
-        steps = steps_of("A crashed run was not taken over", "troubleshooting.md")
-        (repair,), (show_runs,), (rerun_slot, *unfinished_states, ended_state) = map(pages.code_spans, steps)
-        self.command(repair)
-        row = re.search(rf"(?m)^{self._left_slot:%H:%M:%S}Z +(\w+).*\n( +rerun as)?", self.command(show_runs))
+        self.command(REPAIR)
+        self.follow_steps_after_the_repair()
+
+    def follow_steps_after_the_repair(self):
+        row = re.search(rf"(?m)^{self._left_slot:%H:%M:%S}Z +(\w+).*\n( +rerun as)?", self.command(SHOW_RUNS))
         state, has_rerun = row.groups()
-        is_undone_extra_run = self._left_slot == EXTRA_SLOT and state == ended_state and not has_rerun
-        if state in unfinished_states or is_undone_extra_run:
-            self.command(rerun_slot)
+        if state in ("success", "running") or has_rerun:
+            return
+        if self._left_slot == EXTRA_SLOT and state == "interrupted":
+            self.command(RERUN_SLOT.removesuffix(" --missing"))
+        else:
+            self.command(RERUN_SLOT)
 
 
 each_run = pytest.mark.parametrize("left_slot", [SLOT, EXTRA_SLOT], ids=["scheduled", "extra"])
@@ -86,3 +93,24 @@ def test_steps_do_the_work_after_the_newer_slot_is_dismissed(capsys, left_slot):
         site.command("leaselib dismiss URL JOB")
         site.follow_steps()
         assert site.done == sorted({SLOT, left_slot})
+
+
+@each_run
+def test_rerun_by_slot_is_refused_if_the_run_has_succeeded_since_it_was_looked_up(capsys, left_slot):
+    site = Site(capsys, left_slot, "crash", {"catch_up": 0})
+    with site.simulation:
+        site.leave_run(seconds_late=330)
+        site.command(REPAIR)
+        site.command(RERUN_SLOT, exit_code=1)
+        assert site.done.count(left_slot) == 1
+
+
+@each_run
+def test_steps_do_the_work_if_the_next_run_starts_after_the_repair(capsys, left_slot):
+    site = Site(capsys, left_slot, "crash", {"catch_up": 0})
+    with site.simulation:
+        site.leave_run(seconds_late=5)
+        assert "No failed or lost slots" in site.command(REPAIR)
+        site.simulation.advance(minutes=10)
+        site.follow_steps_after_the_repair()
+        assert site.done.count(left_slot) == 1
