@@ -187,14 +187,14 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     last_change = {"created last": now}
     site.change(old_url, last_change)
 
-    abandon, repeat, delete, start = steps_of("Returning to the old store", "stores.md")
+    abandon, repeat, delete, start, _ = steps_of("Returning to the old store", "stores.md")
     assert "in the old store again" in abandon
     follow("Switching stores", "stores.md", old_url, new_url, commands="pause|cancel")
     assert "create, edit and delete the same jobs" in repeat
     site.change(new_url, changes | last_change)
     assert "delete each one-off that has succeeded" in delete
     site.change(new_url, dict.fromkeys(site.sent))
-    assert "or switch again" in start
+    assert "or switch from it" in start
     final_url = go(direction, old_url, new_url)
 
     site.serve(final_url)
@@ -203,24 +203,33 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     assert site.application(final_url).view("postponed").state == "waiting"
 
 
-@pytest.mark.parametrize("direction", ["forward", "back"])
-def test_slot_that_ran_during_a_rollback_is_not_caught_up(database, new_url, stack, direction):
+@pytest.mark.parametrize("direction", ["forward", pytest.param("back", marks=pytest.mark.release)])
+def test_each_slot_of_a_rollback_runs_once(database, new_url, stack, direction):
     site, old_url = Reminders(stack), database.url
     new, old = site.application(new_url), site.application(old_url)
-    # Connect first, so that both jobs are stored before their slot.
+    # Connect first, so that the jobs are stored before their slot.
     assert new.store.jobs() == old.store.jobs() == []
-    daily = Every(days=1, start=datetime.now(timezone.utc) + timedelta(seconds=3))
-    for scheduler in (new, old):
-        scheduler.put_job("digest", "remind", daily, kwargs={"user": "digest"})
+    slot = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(seconds=5)
+
+    def put_daily(scheduler, user):
+        scheduler.put_job(user, "remind", Every(days=1, start=slot), kwargs={"user": user}, jitter=0)
+
+    put_daily(new, "untouched")
+    put_daily(new, "edited")
+    put_daily(old, "edited")
     with old:
         until(lambda: site.sent, "the slot to run under the old URL")
+    until(lambda: datetime.now(timezone.utc) > slot + timedelta(seconds=3), "a pause to count the slot as lost")
 
-    assert "Pause and resume" in steps_of("Returning to the old store", "stores.md")[2]
+    _, _, prevent_catch_up, _, settle = steps_of("Returning to the old store", "stores.md")
+    assert "Pause and resume" in prevent_catch_up
     for action in ("pause", "resume"):
-        assert run_command(f"leaselib {action} URL digest", URL=new_url) == 0
+        assert run_command(f"leaselib {action} URL edited", URL=new_url) == 0
     final_url = go(direction, old_url, new_url)
-
-    # The run of a later job shows that the worker has looked for work.
-    site.change(final_url, {"probe": datetime.now(timezone.utc)})
-    site.serve(final_url)
-    assert site.sent == ["digest", "probe"]
+    with site.application(final_url) as worker:
+        until(lambda: "untouched" in site.sent, "the other job to catch up")
+        assert [lost.first for lost in worker.view("edited").lost] == [slot]
+        assert "dismiss" in settle
+        assert run_command("leaselib dismiss URL edited", URL=final_url) == 0
+        assert run_command("leaselib rerun URL --missing --yes", URL=final_url) == 0
+    assert site.sent == ["edited", "untouched"]
