@@ -97,7 +97,7 @@ def headline(results: bench_peers.Results) -> str:
         rows.append([STORES[kind], LIBRARIES[fastest].title, ratio, "Yes" if theirs["twice"] else "No"])
     heads = [
         "Store",
-        "Fastest other library",
+        "Fastest other library measured",
         "leaselib's ratio to it (range)",
         "Two of its instances ran a slot twice",
     ]
