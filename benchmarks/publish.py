@@ -99,7 +99,7 @@ def headline(results: bench_peers.Results) -> str:
         "Store",
         "Fastest other library measured",
         "leaselib's ratio to it (range)",
-        "Two of its instances ran a slot twice",
+        "Two instances of that library ran a slot twice",
     ]
     introduction = (
         "The table compares how many [short scheduled runs](benchmarks/README.md#scheduled-jobs) one process starts "
