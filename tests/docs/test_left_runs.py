@@ -16,7 +16,7 @@ EXTRA_SLOT = SLOT + timedelta(minutes=5)
 NEWER_SLOT = SLOT + timedelta(minutes=10)
 
 STEPS = steps_of("A crashed run was not taken over", "troubleshooting.md")
-REPAIR, SHOW_RUNS, RERUN_SLOT = pages.code_spans(STEPS[0] + STEPS[1])
+REPAIR, SHOW_RUNS, RERUN_SLOT = (span for span in pages.code_spans("".join(STEPS)) if span.startswith("leaselib "))
 
 
 class Site:

@@ -60,10 +60,10 @@ class Site:
         return sorted(self.completed)
 
 
-def follow(heading, page, old_url, new_url, commands="export|import|pause|cancel"):
+def follow(heading, page, old_url, new_url):
     """Run the commands of a procedure's steps, from code blocks and code spans alike."""
     _, _, steps = section(heading, page).partition("\n1. ")
-    for name, arguments in re.findall(rf"leaselib ({commands})([^`\n]*)", steps):
+    for name, arguments in re.findall(r"leaselib (export|import|pause|cancel)([^`\n]*)", steps):
         # A command names its store with an example URL or a placeholder, or leaves that to manage.py.
         options = re.sub(r"\S+://\S+|\w*URL", "", arguments)
         assert run_command(f"leaselib {name} URL {options}", URL=new_url if name == "import" else old_url) == 0
@@ -179,27 +179,29 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     site.change(new_url, {"newer, advanced": now, "newer, withdrawn": now})
 
     # The rollback returns to the old URL. Only the jobs that the old store lacked are not paused there.
-    changes = {"advanced": now, "postponed": tomorrow, "withdrawn": None, "created": now}
+    changes = {"advanced": now, "postponed": tomorrow, "withdrawn": None, "created": now, "snoozed": earlier}
     changes |= {"newer, advanced": earlier, "newer, withdrawn": None}
     site.change(old_url, changes)
     site.serve(old_url)
-    assert sorted(site.sent) == ["created", "newer, advanced"]
-    last_change = {"created last": now}
-    site.change(old_url, last_change)
+    assert sorted(site.sent) == ["created", "newer, advanced", "snoozed"]
+    last_changes = {"created last": now, "snoozed": now}
+    site.change(old_url, last_changes)
 
     abandon, repeat, delete, start, _ = steps_of("Returning to the old store", "stores.md")
-    assert "in the old store again" in abandon
-    follow("Switching stores", "stores.md", old_url, new_url, commands="pause|cancel")
+    for command in ("pause", "cancel"):
+        run_span(abandon, command, OLD_URL=old_url)
     assert "create, edit and delete the same jobs" in repeat
-    site.change(new_url, changes | last_change)
+    site.change(new_url, changes | last_changes)
     assert "delete each one-off that has succeeded" in delete
-    site.change(new_url, dict.fromkeys(site.sent))
-    assert "or switch from it" in start
+    assert "unless your application gave it a new time" in delete
+    site.change(new_url, {user: None for user in site.sent if user not in last_changes})
+    assert "To go back, switch from it" in start
     final_url = go(direction, old_url, new_url)
 
     site.serve(final_url)
     site.serve(old_url)
-    assert sorted(site.sent) == ["advanced", "created", "created last", "newer, advanced", "untouched"]
+    wanted = ["advanced", "created", "created last", "newer, advanced", "snoozed", "snoozed", "untouched"]
+    assert sorted(site.sent) == wanted
     assert site.application(final_url).view("postponed").state == "waiting"
 
 
