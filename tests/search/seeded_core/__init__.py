@@ -4,7 +4,7 @@
 - `cluster` executes a plan with `member` instances, a faulty `network`, the `injector` and a recording `store`.
   `real_store` sends the same requests to SQLite, Redis or PostgreSQL.
 - `monitor` checks each instance while it runs, and `checks` evaluates the finished history.
-- `slow_store` has the plans with a slow store, and their checks.
+- `slow_store` and `rejections` have the plans with a slow or a rejecting store, and their checks.
 - `runner` runs many seeds and shrinks failures, and `timeline` prints a history.
 
 To add a fault:

@@ -21,7 +21,7 @@ BRANCHES = (
     # Faults
     "abort timeout", "failover", "slow start", "expired before start", "response to a duplicate", "upgrade",
     "abandoned", "removed", "unconfirmed claim", "unconfirmed finish", "stale claim", "stale heartbeat", "stale scan",
-    "refused by the old primary",
+    "refused by the old primary", "rejected",
     *(f"operator {action}" for action in OPERATOR_ACTIONS),
 )  # fmt: skip
 

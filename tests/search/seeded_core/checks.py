@@ -12,6 +12,7 @@ from leaselib._util.clock import to_ms
 from tests.search.seeded_core.cluster import Cluster
 from tests.search.seeded_core.left_runs import backup_since_ms
 from tests.search.seeded_core.plan import OUTAGES
+from tests.search.seeded_core.rejections import check_rejections
 from tests.search.seeded_core.slow_store import check_slow_store
 from tests.search.seeded_core.store import RecordingStore
 from tests.support import history
@@ -41,6 +42,7 @@ def check_plan(plan, store_factory=RecordingStore):
         *_check_stale_takeovers(cluster),
         *_check_overdue_reports(cluster),
         *check_slow_store(cluster, _dead_runs(cluster)),
+        *check_rejections(cluster),
     ]
     cluster.shut_down()
     if cluster.data_intact:

@@ -20,6 +20,7 @@ from tests.search.seeded_core.plan import (
     JobPlan,
     Plan,
 )
+from tests.search.seeded_core.rejections import REJECTED_SEEDS, REJECTION_PLAN_SEEDS, rejection_plan, with_rejections
 from tests.search.seeded_core.slow_store import SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS, slow_plan, with_slow_spells
 
 MIN_SLOTS = 200
@@ -44,6 +45,8 @@ def make_plan(seed: int) -> Plan:
         return _long_runs(rng, seed)
     if seed in SLOW_PLAN_SEEDS:
         return slow_plan(seed)
+    if seed in REJECTION_PLAN_SEEDS:
+        return rejection_plan(seed)
     if is_large_cluster(seed):
         return _with_random_faults(rng, _base_plan(rng, seed, (_large_cluster_job(rng),), LARGE_CLUSTER_SIZE))
     jobs = tuple(_random_job(rng, f"job-{number}") for number in range(rng.randint(1, 3)))
@@ -62,6 +65,8 @@ def make_plan(seed: int) -> Plan:
         plan = _with_operator(rng, plan)
     if seed in SLOWED_DOWN_SEEDS:
         plan = with_slow_spells(plan)
+    if seed in REJECTED_SEEDS:
+        plan = with_rejections(plan)
     return plan
 
 

@@ -3,8 +3,9 @@
 from dataclasses import dataclass, replace
 from functools import partial
 
-from tests.search.seeded_core.plan import PAUSING_STORE, SLOW_STORE
-from tests.support.harness import START_MS, Delivery, transient_error
+from leaselib import StoreError
+from tests.search.seeded_core.plan import PAUSING_STORE, REJECTION, SLOW_STORE
+from tests.support.harness import START_MS, Delivery
 
 MAX_LATENCY_MS = 12
 """The longest one-way latency without faults."""
@@ -90,8 +91,8 @@ class Transmission:
             cluster.at(cluster.now_ms + route.reset_ms, self._member, partial(self._fail, "connection reset"))
         cluster.at(cluster.now_ms + self._batch.timeout_ms, self._member, partial(self._fail, "timed out"))
 
-    def _errors(self, message):
-        delivery = Delivery(error=transient_error(message), shard_error=bool(self._cluster.plan.shard))
+    def _errors(self, message, *, transient=True):
+        delivery = Delivery(error=StoreError(message, transient=transient), shard_error=bool(self._cluster.plan.shard))
         return [delivery.error_of(request) or delivery.error for request in self._batch.requests]
 
     def _fail(self, message):
@@ -120,6 +121,9 @@ class Transmission:
             self._cluster.at(thaw_ms, None, partial(self._arrive, packet))
         elif injector.find("outage"):
             self._reply(packet, self._errors("connection refused"))
+        elif injector.find(REJECTION):
+            self._cluster.counts["rejected"] += 1
+            self._reply(packet, self._errors("wrong password", transient=False))
         elif injector.find("refuse-writes") and self._batch.writes:
             self._reply(packet, self._errors("out of memory"))
         elif injector.find("fail-heartbeats"):

@@ -25,6 +25,8 @@ PROCESS_FAULTS = ("crash", "freeze", "freeze-after-win", "stop", "wall-step", "r
 FAULTS = STORE_FAULTS + NETWORK_FAULTS + PROCESS_FAULTS
 SPLIT = "split"
 """A failover after which some instances still reach the old primary."""
+REJECTION = "rejection"
+"""The store answers every request with a permanent error."""
 SLOW_STORE = "slow-store"
 """Each round trip takes the fault's `amount_ms`, or up to a fifth less."""
 PAUSING_STORE = "pausing-store"
@@ -32,11 +34,12 @@ PAUSING_STORE = "pausing-store"
 SLOW_SPELLS = (SLOW_STORE, PAUSING_STORE)
 OPERATOR_ACTIONS = ("pause", "timed-pause", "resume", "cancel", "reschedule", "request-run")
 PERMANENT_FAULTS = ("crash-forever", "stop-forever")
-WINDOW_FAULTS = ("outage", "freeze-store", "refuse-writes", "fail-heartbeats", *NETWORK_FAULTS, SPLIT, *SLOW_SPELLS)
+_FAILING_STORE = ("outage", "freeze-store", "refuse-writes", "fail-heartbeats", REJECTION)
+WINDOW_FAULTS = (*_FAILING_STORE, *NETWORK_FAULTS, SPLIT, *SLOW_SPELLS)
 """Faults that affect requests for a period."""
 SLOWDOWNS = {"freeze", "freeze-after-win", "delay", "duplicate", "hold", *SLOW_SPELLS}
 OUTAGES = set(WINDOW_FAULTS) - SLOWDOWNS
-DISTURBANCES = {*FAULTS, SPLIT, *SLOW_SPELLS} - {"crash", "stop", "run-now", "purge"}
+DISTURBANCES = {*FAULTS, SPLIT, REJECTION, *SLOW_SPELLS} - {"crash", "stop", "run-now", "purge"}
 """Faults that can delay an instance that is still running."""
 RUNNER = "runner"
 """A fault target that stands for whichever instance is running an attempt."""
@@ -158,6 +161,7 @@ class Plan:
         shard: The shard name if the store behaves as a node of a cluster, whose errors and epochs are per job.
         tolerates_slowness: Whether the leases are long enough, and the other faults few enough, for work to go on
             during a slow spell.
+        tolerates_rejections: Whether the only faults are rejections that the leases must outlast.
     """
 
     seed: int
@@ -171,6 +175,7 @@ class Plan:
     faults: tuple[Fault, ...] = ()
     shard: str = ""
     tolerates_slowness: bool = False
+    tolerates_rejections: bool = False
 
     @property
     def has_operator(self) -> bool:

@@ -22,6 +22,7 @@ from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.cluster import Cluster
 from tests.search.seeded_core.generator import MIN_SLOTS, make_plan
 from tests.search.seeded_core.plan import FAULTS, OPERATOR_ACTIONS, PERMANENT_FAULTS, SPLIT, Fault
+from tests.search.seeded_core.rejections import REJECTED_SEEDS, REJECTION_PLAN_SEEDS
 from tests.search.seeded_core.slow_store import SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS
 from tests.search.seeded_core.store import RecordingStore
 from tests.search.seeded_core.timeline import format_timeline
@@ -62,6 +63,15 @@ def test_invariants_hold_on_a_slow_store(seed):
 @pytest.mark.parametrize("seeds", [SLOW_PLAN_SEEDS, SLOWED_DOWN_SEEDS], ids=["default lease", "short leases"])
 def test_invariants_hold_on_a_slow_store_with_more_seeds(seeds, effort):
     for seed in seeds[: SLOW_SEEDS * effort]:
+        assert_seed_passes(seed)
+
+
+@pytest.mark.parametrize("seeds", [REJECTION_PLAN_SEEDS, REJECTED_SEEDS], ids=["default lease", "short leases"])
+@pytest.mark.parametrize(
+    "count", [pytest.param(1, marks=pytest.mark.slow), pytest.param(12, marks=pytest.mark.release)]
+)
+def test_invariants_hold_while_the_store_rejects_requests(seeds, count, effort):
+    for seed in seeds[: count * effort]:
         assert_seed_passes(seed)
 
 

@@ -108,4 +108,5 @@ INVARIANTS = {
     "L27": "While the store takes up to three seconds to answer, a dead run is taken over, or an alert reports it.",
     "L28": "On such a store, jobs keep starting, and a healthy runner with the default lease keeps that lease.",
     "L29": "On such a store, a problem sends one alert, and no instance reports an outage.",
+    "L30": "A run with the default lease survives 15 seconds in which the store rejects every request.",
 }

@@ -1,10 +1,11 @@
 """Deliberate bugs in the core."""
 
 from leaselib._core import AttemptState
-from tests.search.mutation.detectors import FailingTest, SeededCore, Stress, Workday
+from tests.search.mutation.detectors import FailingTest, LeaseRules, SeededCore, Stress, Workday
 from tests.search.mutation.plans import has_fault, has_hung_handlers, has_long_runs, has_restarts
 from tests.search.mutation.table import bug, edit, edit_source, wrapper
 from tests.search.seeded_core.generator import LONG_RUN_SEEDS
+from tests.search.seeded_core.rejections import REJECTION_PLAN_SEEDS
 
 
 @wrapper("_core.state.attempt:ActiveAttempt.renew", SeededCore("S17"))
@@ -168,6 +169,16 @@ def claims_continue_after_stop(original, coordinator, now_ms):
 def every_failure_is_reported(original, health, *args, **kwargs):
     health.outage_reported = False
     original(health, *args, **kwargs)
+
+
+edit(
+    "rejected_runner_waits_as_long_as_an_idle_instance",
+    "_core.io.store_health:StoreHealth.record_failure",
+    "if max_backoff_ms is not None:",
+    "if max_backoff_ms is not None and error.transient:",
+    SeededCore("L30", seeds=REJECTION_PLAN_SEEDS[:3]),
+    LeaseRules(),
+)
 
 
 @wrapper("_core.clock_sync:Probe.build", SeededCore("S29", has_fault("refuse-writes")))
