@@ -129,7 +129,10 @@ class FaultInjector:
         if due_ms is not None and state.facts.due_ms not in (None, due_ms):
             listed_ms = takewhile(lambda slot_ms: slot_ms < state.facts.due_ms, MissingWork(state).slots(due_ms - 1))
             cluster.settled_by_operator.update((job, slot_ms) for slot_ms in listed_ms)
-            for slot_ms in cluster.plan.job(job).slots(due_ms, min(state.facts.due_ms - 1, cluster.store_ms)):
+            planned = cluster.plan.job(job)
+            if all(member.spec(planned).options.overlap == "allow" for member in cluster.members):
+                return
+            for slot_ms in planned.slots(due_ms, min(state.facts.due_ms - 1, cluster.store_ms)):
                 if any(run.started_ms < slot_ms <= run.lease_end_ms for run in state.unfinished):
                     cluster.settled_by_operator.add((job, slot_ms))
 

@@ -236,6 +236,19 @@ def test_pause_may_pass_over_a_slot_only_if_it_came_due_during_a_run(monkeypatch
     assert f"slot {START_MS + 6_000} of {job.name} did not run" in violation.text
 
 
+def test_pause_may_not_pass_over_a_slot_that_is_allowed_to_overlap(monkeypatch):
+    plan = pairs.base_plan()
+    job = replace(plan.jobs[0], interval_ms=3_000, min_duration_ms=7_000, max_duration_ms=7_000)
+    job = replace(job, options=job.options | {"catch_up": 0, "overlap": "allow"})
+    faults = (Fault("pause", 8_500, duration_ms=1, job=job.name),)  # The slot at 6,000 is waiting for the only thread.
+    plan = replace(plan, jobs=(job,), hosts=plan.hosts[:1], workers=1, faults=faults, settled_ms=3_000, end_ms=30_000)
+    assert check_plan(plan)[1] == []
+
+    edit_source(monkeypatch, "_model.settling:_waiting_slots", 'registry.overlap_of(state.metadata) == "skip"', "True")
+    (violation,) = check_plan(plan)[1]
+    assert f"slot {START_MS + 6_000} of {job.name} did not run" in violation.text
+
+
 def test_slot_may_wait_for_a_late_run_for_only_one_interval(monkeypatch):
     plan = pairs.base_plan()
     job = replace(plan.jobs[0], interval_ms=1_000, min_duration_ms=700, max_duration_ms=700)
