@@ -1,0 +1,39 @@
+"""Hide the recognizable credentials in an alert's error. Job names are left alone, because commands need them."""
+
+from __future__ import annotations
+
+import re
+from itertools import groupby
+
+_UP_TO_LAST_AT_SIGN = r"""(?P<secret>(?:(?!["'][,}\]]|://)\S)+)(?=@)"""
+"""A URL ends at a space, at the next URL, or with its string in JSON."""
+_WEB_PORT = re.compile(r"https?://[^:]+:\d{1,5}[/?#]")
+"""In a web address, this is a port instead of a password, and a later `@` belongs to the path or the query."""
+
+_URL_PASSWORD = re.compile(r"\w{0,20}://[^\s:/\[]*:" + _UP_TO_LAST_AT_SIGN)
+_SECRET_QUERY_PARAMETER = re.compile(
+    r"[?&][\w-]*(?:key|secret|sig|signature|token)=(?P<secret>[^\s&'\"]+)", re.IGNORECASE
+)
+_PASSWORD_ASSIGNMENT = re.compile(r"password=(?P<secret>\S.*)", re.IGNORECASE)
+"""Matches the rest of the line, because quotes, escapes and cuts make the end of the value unknowable."""
+_REDIS_LOGIN = re.compile(r"(?:redis|valkey)s?(?:\+\w+)?://(?=[^\s:]+@)" + _UP_TO_LAST_AT_SIGN, re.IGNORECASE)
+"""redis-cli reads a login without a colon as a password."""
+
+
+def mask_secrets(text: str) -> str:
+    """Replace everything that any of the patterns finds with `***`."""
+    is_hidden = [False] * len(text)
+    blanked = text
+    for pattern in (_URL_PASSWORD, _SECRET_QUERY_PARAMETER, _PASSWORD_ASSIGNMENT, _REDIS_LOGIN):
+        # An earlier secret can cover the name that this pattern needs, so search the original text. It can also hold an
+        # `&` or a quote that ends this pattern's value too early, so search the text without it too.
+        for match in (*pattern.finditer(text), *pattern.finditer(blanked)):
+            if not _WEB_PORT.match(match[0]):
+                start, end = match.span("secret")
+                is_hidden[start:end] = [True] * (end - start)
+        blanked = "".join("*" if hidden else character for character, hidden in zip(text, is_hidden, strict=True))
+
+    parts = []
+    for hidden, positions in groupby(range(len(text)), key=is_hidden.__getitem__):
+        parts.append("***" if hidden else "".join(text[position] for position in positions))
+    return "".join(parts)

@@ -1,0 +1,86 @@
+"""Seeded properties of the masks in alerts."""
+
+import random
+import re
+from collections import Counter
+
+import pytest
+
+from leaselib._notifications.alerts.masking import mask_secrets
+
+SECRET = "Zq7"
+LOCATIONS = ("db/shop", "db:5432/shop", "db:5432", "[::1]:5432/shop", "app@db:5432/shop", "app:{other}@db:5432/shop")
+SCHEMES = ("postgresql", "redis", "rediss", "amqp", "https")
+SURROUNDINGS = (
+    "{}",
+    "Cannot connect to {} (timed out)",
+    "Command '['dump', '--dbname', '{}']' returned non-zero exit status 1.",
+    '{{"url":"{}","to":"ann@example.com"}}',
+    "redis://cache:6379/0,{}",
+    "first line\n{}\nlast line",
+)
+PUNCTUATION = "@:/?#;,=%+!$*()[]\\"
+FORMS = {
+    "password in a URL": ("{scheme}://app:{secret}@db:5432/shop?sslmode=require", PUNCTUATION + "&"),
+    "password without a user": ("{scheme}://:{secret}@db", PUNCTUATION + "&"),
+    "Redis login without a colon": ("redis://{secret}@cache:6379/0?token={other}", PUNCTUATION.replace(":", "") + "&"),
+    "Valkey login without a colon": ("valkeys+cluster://{secret}@cache", PUNCTUATION.replace(":", "") + "&"),
+    "first parameter": ("{scheme}://{location}?api_key={secret}&to=ann@example.com", PUNCTUATION),
+    "later parameter": ("{scheme}://{location}?user=app&access-token={secret}&sig={other}", PUNCTUATION),
+    "password parameter": ("{scheme}://{location}?user=app&password={secret}", PUNCTUATION + "&'\" "),
+    "password after a token": ("{scheme}://{location}?token={other};password={secret}", PUNCTUATION + "&'\" "),
+    "password assignment": ("host=db PGPASSWORD={secret} dbname=shop", PUNCTUATION + "&'\" "),
+}
+"""Each form that Security names, with the characters that its secret can hold."""
+
+
+def make_secret(rng, characters):
+    """Return a secret that has the searched text on both sides of each other character."""
+    return SECRET + "".join(character + SECRET for character in rng.choices(characters, k=rng.randint(0, 4)))
+
+
+@pytest.mark.parametrize(("form", "characters"), FORMS.values(), ids=FORMS)
+def test_no_part_of_a_secret_is_visible(form, characters):
+    rng = random.Random(form)
+    for _ in range(300):
+        other = make_secret(rng, PUNCTUATION)
+        location = rng.choice(LOCATIONS).format(other=other)
+        text = form.format(
+            scheme=rng.choice(SCHEMES), location=location, secret=make_secret(rng, characters), other=other
+        )
+        text = rng.choice(SURROUNDINGS).format(text)
+        assert SECRET not in mask_secrets(text), text
+
+
+def mask_in_turn(text):
+    """Mask as release 1.2.5 does, which gives each pattern only the result of the previous one."""
+    web_port = re.compile(r"https?://[^:]+:\d{1,5}[/?#]")
+    url_password = r"""(\w{0,20}://[^\s:/\[]*:)(?:(?!["'][,}\]]|://)\S)+(?=@)"""
+    text = re.sub(url_password, lambda match: match[0] if web_port.match(match[0]) else f"{match[1]}***", text)
+    text = re.sub(r"(?i)([?&][\w-]*(?:key|secret|sig|signature|token)=)[^\s&'\"]+", r"\1***", text)
+    return re.sub(r"(?i)(password=)\S.*", r"\1***", text)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))])
+def test_nothing_becomes_visible_that_masking_in_turn_hides(seed):
+    pieces = [*"@@@::/?&&'\",}= \n", "://", "redis://", "https://", "x://u:", ":80/", "?key=", "&token=", "password="]
+    rng = random.Random(seed)
+    for _ in range(1_000):
+        chosen = rng.choices(pieces, k=rng.randint(1, 14))
+        text = "".join(piece + rng.choice(("", f"w{number}w")) for number, piece in enumerate(chosen))
+        visible, visible_before = (Counter(re.findall(r"w\d+w", mask(text))) for mask in (mask_secrets, mask_in_turn))
+        assert visible <= visible_before, text
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("postgresql://db:5432/shop?token=a@b&user=app", "postgresql://db:***&user=app"),
+        ("redis://secret@cache:6379/0 is down", "redis://***@cache:6379/0 is down"),
+        ("redis://app:secret@cache", "redis://app:***@cache"),
+        ("postgresql://app@db/shop", "postgresql://app@db/shop"),
+        ('["redis://cache","ann@example.com"]', '["redis://cache","ann@example.com"]'),
+    ],
+)
+def test_text_around_a_secret_stays(text, shown):
+    assert mask_secrets(text) == shown
