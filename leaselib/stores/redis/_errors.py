@@ -63,8 +63,8 @@ _PERMANENT_ERRORS = {
         f"{_DENIED_PERMISSION} to list keys. Run ACL SETUSER <user> {REINDEX_ACL_RULES}, or use an administrator's URL"
     ),
     "noauth|wrongpass|authenticat|authorizat|password": (
-        "rejected the username or password. Check the URL and the server's ACL. "
-        "Sentinels use ?sentinel_username= and ?sentinel_password="
+        "rejected the username or password. Check the URL and the server's ACL. A password needs a colon before it, "
+        "as in redis://:PASSWORD@HOST. Sentinels use ?sentinel_username= and ?sentinel_password="
     ),
     _DENIED: (
         f"{_DENIED_PERMISSION}. Grant what leaselib needs in your provider's access rules, or run "

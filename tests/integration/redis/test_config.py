@@ -40,6 +40,11 @@ def no_network(monkeypatch: pytest.MonkeyPatch) -> None:
     ("url", "mode", "addresses", "db", "credentials", "master"),
     [
         ("redis://localhost", "standalone", (("localhost", 6379),), 0, None, ""),
+        ("redis://", "standalone", (("localhost", 6379),), 0, None, ""),
+        ("redis:///1", "standalone", (("localhost", 6379),), 1, None, ""),
+        ("rediss://:pw@/1", "standalone", (("localhost", 6379),), 1, (None, "pw"), ""),
+        ("valkey://:7000?db=2", "standalone", (("localhost", 7000),), 2, None, ""),
+        ("redis://u@h", "standalone", (("h", 6379),), 0, ("u", None), ""),
         ("redis://h:7000/3", "standalone", (("h", 7000),), 3, None, ""),
         ("redis://h/?db=4", "standalone", (("h", 6379),), 4, None, ""),
         ("valkey://u:p%40ss@h/1", "standalone", (("h", 6379),), 1, ("u", "p@ss"), ""),
@@ -69,7 +74,9 @@ def test_url_is_parsed(url, mode, addresses, db, credentials, master):
     ("url", "message"),
     [
         ("http://h", "is not a Redis URL. Use"),
-        ("redis://", "invalid host"),
+        ("redis+cluster://", "invalid host"),
+        ("redis+cluster://:7000", "invalid host"),
+        ("redis+sentinel:///jobs", "invalid host"),
         ("redis:/h", "is not a Redis URL"),
         ("h:6379", "is not a Redis URL"),
         ("", "is not a Redis URL"),
@@ -132,7 +139,10 @@ INVALID_HOSTS = (
 
 @pytest.mark.parametrize("form", ["redis://u:pw@{}/0", "redis+sentinel://a,{}/m", "redis+cluster://{},b:1"])
 def test_invalid_host_is_rejected_in_every_position(form: str) -> None:
+    has_default_host = form.startswith("redis://")
     for host in INVALID_HOSTS:
+        if has_default_host and host in ("", ":1"):
+            continue
         with pytest.raises(ConfigurationError, match=r"invalid host or port. Use redis|is not a Redis URL. Use"):
             RedisStore(form.format(host))
 

@@ -181,7 +181,10 @@ def test_non_url_error_lists_the_supported_urls(url: object):
     ("url", "shown"),
     [
         ("redis://host:6379/0", "redis://host:6379/0"),
-        ("redis://user@host/0", "redis://user@host/0"),
+        ("redis://hunter2@host/0", "redis://***@host/0"),
+        ("unix://hunter2@/run/redis.sock", "unix://***@/run/redis.sock"),
+        ("redis+cluster://hunter2@a:1,hunter2@b:2", "redis+cluster://***:***@b:2"),
+        ("postgresql://u@server:hunter2@h/db", "postgresql://u@server:***@h/db"),
         ("redis://:hunter2@host/0", "redis://:***@host/0"),
         ("rediss://user:hunter2@host/0?namespace=x", "rediss://user:***@host/0"),
         ("redis://user:p@hunter2@host/0", "redis://user:***@host/0"),
@@ -351,3 +354,19 @@ def test_mask_url_shows_no_part_of_any_password(form: str):
         url = form.format("".join(rng.choices(pieces, k=rng.randint(1, 8))))
         shown = mask_url(url)
         assert not any(secret in shown for secret in secrets), (url, shown)
+
+
+@pytest.mark.parametrize(
+    "form", ["redis://{}@host:6379/0", "valkeys+cluster://{}@host", "redis-cli -u redis://{}@host"]
+)
+def test_no_part_of_a_redis_login_without_a_colon_is_shown(form: str):
+    """redis-cli reads it as a password."""
+    pieces = ["zqx"] * 8 + [*"@/?#&;,=%[] ", ";pwd=", " -a "]
+    rng = random.Random(0)
+    for _ in range(300):
+        url = form.format("".join(rng.choices(pieces, k=rng.randint(1, 8))))
+        try:
+            shown = repr(open_store(url))
+        except ConfigurationError as error:
+            shown = str(error)
+        assert "zqx" not in shown + mask_url(url), url
