@@ -51,30 +51,30 @@ def find_open_failures(state: JobState, failures: list[RunRecord], last_success:
     """Return the failures whose work is still missing."""
     if not _may_keep_open_failures(state):
         return []
-    failed_tries = _tries_of_slots(failures)
+    slot_failures = _failures_of_slots(failures)
     if has_covers_missed(state):  # The last failure stands for all.
         covered = times_under_covers_missed(state, last_success)
-        if failed_tries and failed_tries[-1].slot_ms in covered:
+        if slot_failures and slot_failures[-1].slot_ms in covered:
             return []
-        return failed_tries[-1:]
+        return slot_failures[-1:]
     schedule = schedule_of(state)
     if isinstance(schedule, At) and last_success is not None and last_success.slot_ms >= schedule.slot_ms:
         # The one-off has succeeded. A later try exists if it was then put again for a past time.
-        return [run for run in failed_tries if run.original_ms > last_success.slot_ms]
-    return failed_tries
+        return [run for run in slot_failures if run.original_ms > last_success.slot_ms]
+    return slot_failures
 
 
-def _tries_of_slots(failures: list[RunRecord]) -> list[RunRecord]:
+def _failures_of_slots(failures: list[RunRecord]) -> list[RunRecord]:
     """Return the failures that have left the work of a scheduled slot undone."""
     extra_runs = {run.slot_ms for run in failures if run.is_extra}
-    tries = []
+    slot_failures = []
     for run in failures:
         if run.original_ms in extra_runs:
             continue  # Neither an extra run nor its rerun does the work of a slot.
         if run.was_cancelled and run.rerun_of_ms is not None:
             continue  # A cancelled rerun leaves its slot as it was.
-        tries.append(run)
-    return tries
+        slot_failures.append(run)
+    return slot_failures
 
 
 def missed_last_slot_ms(state: JobState, now_ms: int) -> int | None:

@@ -1,4 +1,16 @@
-"""The answers about one job's missing work that views, reruns and exports share. `reviewing` builds a `Review`."""
+"""Answer the questions about one job's missing work that views, reruns and exports share.
+
+`reviewing` builds a `Review`. This module uses these terms:
+
+- A slot is *missing* if its work has not been done, because the slot failed or was lost. A missing slot is open, or in
+  a range, or both.
+- A *failure* is an unsuccessful run that the job's record keeps. It is *open* while its work is missing, and its
+  original slot is then an *open slot*.
+- A *range* is an entry in the record's list of lost slots and old failures. Its slots stay missing without any run.
+  A slot in a range is also open if its rerun has failed.
+- A *try* is a scheduled run of a one-off: the one at its own time, or a later one that `ctx.retry_later()` asked for.
+  Each try has its own slot, but all of them do the same work. A rerun is not a try.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +32,10 @@ from leaselib.schedules import At
 class Review(NamedTuple):
     """A job with the effects of all its ended runs recorded.
 
-    An *open slot* is one whose work is missing according to the failed runs. `work` adds the ranges.
-
     Attributes:
         state: The job after `changes`.
         failures: The kept failures, oldest run first. Some may be kept only for their tracebacks.
-        open_failures: Those whose work is still missing.
+        open_failures: The failures whose work is still missing.
         changes: What the stored record lacks.
         done_until_ms: If the job's function has no `ctx`, the time before which it has done the work of all slots.
     """
@@ -45,17 +55,17 @@ class Review(NamedTuple):
 
         A lost later try, and the missed last slot of a schedule, count as failures although they have no run.
         """
-        tries = [run.original_ms for run in self.open_failures]
+        failed_slots = [run.original_ms for run in self.open_failures]
         missed_ms = _lost_try_ms(self.state) or missed_last_slot_ms(self.state, now_ms)
         if missed_ms is not None:
-            tries.append(missed_ms)
-        slots = list(dict.fromkeys(reversed(tries)))  # A slot takes the place of its last try.
+            failed_slots.append(missed_ms)
+        slots = list(dict.fromkeys(reversed(failed_slots)))  # Keep only the last failure of each slot.
         slots.reverse()
         if is_repaired_by_one_run(self.state):
             return slots[-1:]
         return slots
 
-    def is_try(self, slot_ms: int) -> bool:
+    def is_try_of_one_off(self, slot_ms: int) -> bool:
         """Return whether a slot is a one-off's own time, or that of a later try which has failed or was lost."""
         schedule = schedule_of(self.state)
         if not isinstance(schedule, At) or slot_ms < schedule.slot_ms:
@@ -64,20 +74,20 @@ class Review(NamedTuple):
         return slot_ms in (schedule.slot_ms, _lost_try_ms(self.state), *failed_tries)
 
     def last_try_ms(self, named_ms: int, now_ms: int) -> int:
-        """Return the slot that a caller means. All tries are the same work, for which the last one stands."""
-        if not self.is_try(named_ms):
+        """Return the slot of a one-off's last try if the caller has named any of its tries, or else the named slot."""
+        if not self.is_try_of_one_off(named_ms):
             return named_ms
         unfinished = [run.original_ms for run in self.state.unfinished if not run.is_extra]
         return max([named_ms, *unfinished, *self.open_slots(now_ms)])
 
-    def slots_listed_only_by_runs(self, now_ms: int) -> set[int]:
-        """Return the missing slots that would be forgotten with their failed runs."""
+    def slots_known_only_from_runs(self, now_ms: int) -> set[int]:
+        """Return the slots of the open failures that are in no range. Deleting those runs would forget the slots."""
         return {run.original_ms for run in self.open_failures}.intersection(self.work(now_ms).failures)
 
     def failed_slots_to_show(self, now_ms: int) -> list[int]:
         """Return the failed slots that are neither being rerun nor lost, oldest first, up to `MAX_SKIP_COUNT`."""
         being_rerun = run_requests.slots_being_rerun(self.state, now_ms)
-        slots = self.slots_listed_only_by_runs(now_ms)
+        slots = self.slots_known_only_from_runs(now_ms)
         slots.update(islice(MissingWork(self.state, part="failed").slots(), MAX_SKIP_COUNT + len(being_rerun)))
         return sorted(slots - being_rerun)[-MAX_SKIP_COUNT:]
 
@@ -87,9 +97,9 @@ class Review(NamedTuple):
         return texts.describe(work.ranges, work.failures)
 
     def cancelled_slots(self) -> set[int]:
-        """Return the slots whose last try was cancelled. If they are listed, they are rerun only by name."""
+        """Return the slots whose last failure was a cancellation. Such a slot is rerun only if a caller names it."""
         slots = {span.first_ms for span in self.state.facts.missing_ranges if span.reason == CANCELLED}
-        for run in self.failures:  # The oldest comes first, so the last try decides.
+        for run in self.failures:  # The oldest comes first, so a slot's last failure decides.
             if run.was_cancelled:
                 slots.add(run.original_ms)
             else:
@@ -97,7 +107,11 @@ class Review(NamedTuple):
         return slots
 
     def needs(self, slot_ms: int, now_ms: int) -> bool:
-        """Return whether a slot is missing, or makes the job count as failed while none is open, as extra runs do."""
+        """Return whether a slot still needs a rerun.
+
+        Every missing slot does. If no slot is open, so does the slot that makes the job count as failed. For example,
+        a failed extra run leaves no work missing, but a caller may repeat it.
+        """
         work = self.work(now_ms)
         return slot_ms in work or (not work.open_slots and slot_ms == self.last_error_slot_ms())
 
@@ -114,8 +128,8 @@ class Review(NamedTuple):
             return None  # If its work is still missing, it is a failed slot. Otherwise a rerun would repeat the work.
         return self.failures[-1].original_ms
 
-    def last_tried_ms(self) -> int:
-        """Return the slot whose rerun failed last."""
+    def slot_of_last_failed_rerun_ms(self) -> int:
+        """Return the slot whose rerun failed last, or `MIN_TIME_MS` if none did. Cancelled reruns do not count."""
         for run in reversed(self.failures):
             if run.rerun_of_ms is not None and not run.was_cancelled:
                 return run.rerun_of_ms
@@ -124,7 +138,7 @@ class Review(NamedTuple):
     def lacks_older_failures(self) -> bool:
         """Return whether a job may have failed slots that its record no longer keeps.
 
-        Only a job that needs each slot moves its old failures to its list, and release 0.7 did not.
+        Old failures move to the ranges only if each slot needs its own call, and release 0.7 did not move them.
         """
         kept_count = len(self.state.facts.failure_slots)
         is_incomplete = kept_count == rules.MAX_KEPT_FAILURES or len(self.failures) < kept_count
@@ -144,6 +158,6 @@ class Review(NamedTuple):
 
 
 def _lost_try_ms(state: JobState) -> int | None:
-    """Return the slot of a one-off's later try if it is listed as lost."""
+    """Return the slot of a one-off's later try if it was lost, and so is in a range."""
     later = later_tries.last_stored_try(state)
     return later.slot_ms if later is not None and ranges.contains(state, later.slot_ms) else None
