@@ -40,18 +40,32 @@ class Connection(Protocol):
 class Deadline:
     """A time limit on the monotonic clock, shared by all steps of an operation.
 
-    Within a `Patience` block, it does not count the waits for replies that have arrived, unless it `is_fixed`.
+    An ordinary deadline passes `seconds` after it was created. That suits a call for which somebody is waiting.
+
+    An instance's own requests must also work on a store that is slow but keeps answering. The instance sends them
+    inside a `with Patience():` block (see `_util.patience`), and a deadline that is created there is *patient*: each
+    reply from the store extends it by the time spent waiting for that reply. If the block has a total time limit, the
+    deadline is not extended beyond that.
+
+    For example, take a deadline of 5 seconds and three round trips of 3 seconds each. An ordinary deadline passes
+    during the second round trip. A patient one allows all three, but still passes if the store is silent for 5 seconds.
+
+    Args:
+        seconds: The time limit.
+        is_fixed: Create an ordinary deadline even inside a `Patience` block. A retry loop needs this, because each
+            refusal from the store is a reply and would extend its deadline.
     """
 
     def __init__(self, seconds: float, *, is_fixed: bool = False) -> None:
         self.seconds = min(seconds, _MAX_TIMEOUT_S)
         self._end_ns = clock.SYSTEM.boot_ns() + int(self.seconds * 1e9)
         self._patience = None if is_fixed else current_patience()
+        # The block adds up the waits for all its replies. Only those from now on extend this deadline.
         self._answered_before_ns = 0 if self._patience is None else self._patience.answered_ns
 
     @property
     def is_patient(self) -> bool:
-        """Whether a reply that arrives in time leaves the later steps as much time as they had before."""
+        """Whether each reply from the store extends this deadline by the time spent waiting for it."""
         return self._patience is not None
 
     def left(self) -> float:
@@ -63,6 +77,10 @@ class Deadline:
         return max(_MIN_WAIT_S, (end_ns - clock.SYSTEM.boot_ns()) / 1e9)
 
     def brief(self, seconds: float) -> Deadline:
-        """Return a deadline for a step that must not wait long for a frozen server, but must outlast a slow one."""
+        """Return a deadline for a step that must not wait long for a frozen server, but must outlast a slow one.
+
+        The step gets `seconds`. If this deadline is patient, it gets at least twice the longest wait for a reply in the
+        `Patience` block so far. In both cases, it starts with no more time than this deadline has left.
+        """
         slowest_reply_s = 0 if self._patience is None else self._patience.slowest_ns / 1e9
         return Deadline(min(max(seconds, 2 * slowest_reply_s), self.left()))
