@@ -11,47 +11,66 @@ from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, 
 AHEAD = 60 * M
 MANUAL = run(9 * M + 5, reason="manual")
 
+# Each case below is a job's state, and the minute of its first unsettled slot. The job has a slot at every minute.
+NEXT_SLOT = 11  # The first slot after NOW, which means that no past slot is waiting.
+DUE = 5  # The due time in the job's record.
+OVERRIDDEN = 7  # When an operator changed the schedule.
+DEFINED = 8  # When the job got its current schedule.
+NO_SLOT_LEFT = None
+
+
+def slot_after(minute):
+    return minute + 1
+
+
 RECORDS = {
-    "on time": (job(run(10 * M), due=11 * M), 11),
-    "downtime": (job(run(2 * M), due=5 * M, since=7 * M), 5),
-    "new": (job(since=M), 11),
-    "run after the due time": (job(run(7 * M), due=5 * M), 8),
-    "manual run": (job(MANUAL, due=5 * M), 5),
-    "unfinished run before a manual one": (job(run(6 * M, "running"), MANUAL, due=5 * M), 7),
-    "lost": (job(due=5 * M, lost=[lost(6, 6)]), 7),
-    "lost under another schedule": (job(due=5 * M, lost=[[6 * M + 5, 6 * M + 5, "busy", 1]]), 5),
-    "skipped": (job(due=5 * M, skipped=[6 * M, "overlap", 1]), 7),
-    "refused as late": (job(due=5 * M, skipped=[5 * M, "late", 1]), 5),
-    "overridden at a slot": (job(due=5 * M, schedule=[None, 7 * M, "ann", ""]), 7),
-    "overridden after a slot": (job(due=5 * M, schedule=[None, 7 * M + 1, "ann", ""]), 8),
-    "overridden with the clock ahead": (job(due=5 * M, schedule=[None, AHEAD, "ann", ""]), 5),
-    "due time of an earlier schedule": (job(due=5 * M + 1, since=8 * M), 8),
-    "due time after a slot": (job(due=5 * M + 1, since=M), 6),
-    "due time after a slot, and undefined": (job(due=5 * M + 1), 6),
-    "ahead without runs": (job(due=AHEAD, since=M), 11),
-    "ahead after a run": (job(run(4 * M), due=AHEAD, since=M), 5),
-    "ahead and undefined": (job(run(4 * M), due=AHEAD), 11),
-    "ahead since its definition": (job(run(4 * M), due=AHEAD, since=AHEAD), 11),
-    "ahead after a manual run": (job(MANUAL, due=AHEAD, since=M), 11),
-    "ahead with its run": (job(run(AHEAD - M), due=AHEAD, since=M), 11),
-    "stored": (stored_job(run(7 * M), due=5 * M), 5),
-    "stored and ahead": (stored_job(due=AHEAD), 11),
-    "stored and finished": (stored_job(), None),
+    "on time": (job(run(10 * M), due=NEXT_SLOT * M), NEXT_SLOT),
+    "downtime": (job(run(2 * M), due=DUE * M, since=7 * M), DUE),
+    "new": (job(since=M), NEXT_SLOT),
+    "run after the due time": (job(run(7 * M), due=DUE * M), slot_after(7)),
+    "manual run": (job(MANUAL, due=DUE * M), DUE),
+    "unfinished run before a manual one": (job(run(6 * M, "running"), MANUAL, due=DUE * M), slot_after(6)),
+    "lost": (job(due=DUE * M, lost=[lost(6, 6)]), slot_after(6)),
+    "lost under another schedule": (job(due=DUE * M, lost=[[6 * M + 5, 6 * M + 5, "busy", 1]]), DUE),
+    "skipped": (job(due=DUE * M, skipped=[6 * M, "overlap", 1]), slot_after(6)),
+    "refused as late": (job(due=DUE * M, skipped=[DUE * M, "late", 1]), DUE),
+    "overridden at a slot": (job(due=DUE * M, schedule=[None, OVERRIDDEN * M, "ann", ""]), OVERRIDDEN),
+    "overridden after a slot": (
+        job(due=DUE * M, schedule=[None, OVERRIDDEN * M + 1, "ann", ""]),
+        slot_after(OVERRIDDEN),
+    ),
+    "overridden with the clock ahead": (job(due=DUE * M, schedule=[None, AHEAD, "ann", ""]), DUE),
+    "due time of an earlier schedule": (job(due=DUE * M + 1, since=DEFINED * M), DEFINED),
+    "due time after a slot": (job(due=DUE * M + 1, since=M), slot_after(DUE)),
+    "due time after a slot, and undefined": (job(due=DUE * M + 1), slot_after(DUE)),
+    "ahead without runs": (job(due=AHEAD, since=M), NEXT_SLOT),
+    "ahead after a run": (job(run(4 * M), due=AHEAD, since=M), slot_after(4)),
+    "ahead and undefined": (job(run(4 * M), due=AHEAD), NEXT_SLOT),
+    "ahead since its definition": (job(run(4 * M), due=AHEAD, since=AHEAD), NEXT_SLOT),
+    "ahead after a manual run": (job(MANUAL, due=AHEAD, since=M), NEXT_SLOT),
+    "ahead with its run": (job(run(AHEAD - M), due=AHEAD, since=M), NEXT_SLOT),
+    "stored": (stored_job(run(7 * M), due=DUE * M), DUE),
+    "stored and ahead": (stored_job(due=AHEAD), NEXT_SLOT),
+    "stored and finished": (stored_job(), NO_SLOT_LEFT),
 }
 
+OWN_POSITION = 6  # The instance has seen its slots before this minute being settled.
+EARLIER_DUE = 3  # A due time in the record that is before the instance's position.
+LATER_DUE = 8  # A due time in the record that is after it.
+
 INSTANCES = {
-    "downtime": (job(due=3 * M), 3),
-    "behind the due time": (job(run(2 * M), due=8 * M), 6),
-    "others have run": (job(run(7 * M), due=8 * M), 8),
-    "others may have run": (job(MANUAL, due=8 * M, since=M), 8),
-    "others may have run everything": (job(MANUAL, due=11 * M, since=M), 11),
-    "new": (job(MANUAL), 6),
-    "another schedule has ended": (job(run(2 * M), since=M), 6),
-    "finished": (job(MANUAL, since=M), 11),
-    "slot of another schedule": (job(due=90_000, text="every 90 s"), 6),
-    "slot of both schedules": (job(due=3 * M, text="every 90 s"), 3),
-    "due time after a slot": (job(due=3 * M + 1), 4),
-    "ahead": (job(MANUAL, due=AHEAD), 6),
+    "downtime": (job(due=EARLIER_DUE * M), EARLIER_DUE),
+    "behind the due time": (job(run(2 * M), due=LATER_DUE * M), OWN_POSITION),
+    "others have run": (job(run(7 * M), due=LATER_DUE * M), slot_after(7)),
+    "others may have run": (job(MANUAL, due=LATER_DUE * M, since=M), LATER_DUE),
+    "others may have run everything": (job(MANUAL, due=NEXT_SLOT * M, since=M), NEXT_SLOT),
+    "new": (job(MANUAL), OWN_POSITION),
+    "another schedule has ended": (job(run(2 * M), since=M), OWN_POSITION),
+    "finished": (job(MANUAL, since=M), NEXT_SLOT),
+    "slot of another schedule": (job(due=90_000, text="every 90 s"), OWN_POSITION),
+    "slot of both schedules": (job(due=EARLIER_DUE * M, text="every 90 s"), EARLIER_DUE),
+    "due time after a slot": (job(due=EARLIER_DUE * M + 1), slot_after(EARLIER_DUE)),
+    "ahead": (job(MANUAL, due=AHEAD), OWN_POSITION),
 }
 
 
