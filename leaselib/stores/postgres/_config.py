@@ -70,15 +70,11 @@ class PostgresConfig:
 
     @property
     def hosts(self) -> list[str]:
-        """The address, name or socket directory of each host. An empty string means libpq's default."""
-        addresses = self.parameters.get("hostaddr", "").split(",")
-        names = self.parameters.get("host", "").split(",")
-        return [address or name for address, name in zip_longest(addresses, names, fillvalue="")]
-
-    @property
-    def sslmode(self) -> str:
-        """The TLS mode that libpq will use."""
-        return self.parameters.get("sslmode") or os.environ.get("PGSSLMODE") or "prefer"
+        """The hosts that the URL or the environment names. Only libpq reads those of a service file."""
+        return list_hosts(
+            self.parameters.get("host", os.environ.get("PGHOST", "")),
+            self.parameters.get("hostaddr", os.environ.get("PGHOSTADDR", "")),
+        )
 
     def has_same_login_as(self, info: ConnectionInfo, role: str | None) -> bool:
         """Return whether the URL spells out the host, port, database, user and role that an open connection has."""
@@ -118,6 +114,11 @@ def parse_config(
         role=check_name("role", options["role"]) if "role" in options else None,
         needs_confirmation=options.get("schema") == "public" and "create" not in options,
     )
+
+
+def list_hosts(host: str, hostaddr: str) -> list[str]:
+    """Return the address, name or socket directory of each host. An empty string means libpq's default."""
+    return [address or name for address, name in zip_longest(hostaddr.split(","), host.split(","), fillvalue="")]
 
 
 def is_valid_password(value: object) -> bool:

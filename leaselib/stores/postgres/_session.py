@@ -75,6 +75,10 @@ class Session:
             return False
         return not self._wait_for_socket(EVENT_READ, timeout_s=0)
 
+    def parameter(self, name: str) -> str:
+        """Return a connection parameter as libpq uses it. It may come from the environment or a service file."""
+        return next(_decode(option.val) for option in self._pgconn.info if option.keyword == name.encode())
+
     def quote_literal(self, text: str) -> str:
         """Quote a string for use in SQL."""
         return pq.Escaping(self._pgconn).escape_literal(text.encode()).decode()

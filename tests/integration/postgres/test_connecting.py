@@ -82,6 +82,32 @@ def test_host_from_the_environment_is_resolved_in_python(server, resolver, make_
     assert resolver.lookups == 1
 
 
+@pytest.mark.parametrize(
+    ("query", "variables", "service", "expected"),
+    [
+        ("", {"PGHOST": "db.test"}, "", "sslmode=prefer"),
+        ("", {"PGHOST": "127.0.0.1,db.test"}, "", "sslmode=prefer"),
+        ("", {"PGHOST": "{folder}"}, "", "local connection"),
+        ("host=localhost", {"PGHOST": "db.test"}, "", "local connection"),
+        ("", {"PGHOST": "db.test", "PGHOSTADDR": "127.0.0.1"}, "", "local connection"),
+        ("service=jobs", {}, "host=127.0.0.1", "local connection"),
+        # The first host answers, so libpq never looks up the second. It uses no TLS on a socket.
+        ("service=jobs", {}, "host=127.0.0.1,db.test", "sslmode=prefer"),
+        ("", {"PGSERVICE": "jobs"}, "host={folder},db.test\nsslmode=verify-full", "TLS, verified"),
+        ("", {"PGHOST": "{folder},db.test", "PGSSLMODE": "verify-full"}, "", "TLS, verified"),
+    ],
+)
+def test_network_check_judges_the_hosts_that_libpq_uses(
+    server, resolver, make_store, tmp_path, monkeypatch, query, variables, service, expected
+):
+    services = tmp_path / "services"
+    services.write_text(f"[jobs]\n{service.format(folder=server.folder)}\n")
+    for name, value in {"PGSERVICEFILE": str(services), "PGPORT": str(server.port), **variables}.items():
+        monkeypatch.setenv(name, value.format(folder=server.folder))
+    findings = make_store(f"postgresql://postgres@/postgres?{query}").diagnose()
+    assert [finding.found for finding in findings if finding.what == "network"] == [expected]
+
+
 def test_connects_when_no_thread_can_be_started(named_store, monkeypatch):
     def refuse(name, target):
         raise RuntimeError("can't create new thread at interpreter shutdown")

@@ -76,7 +76,7 @@ def test_unknown_parameter_is_named(name, hint):
 
 @pytest.mark.parametrize(("ssl", "mode"), [("true", "require"), ("require", "require"), ("verify-full", "verify-full")])
 def test_ssl_is_an_alias_of_sslmode(ssl, mode):
-    assert parse_config(f"postgresql://h/db?namespace=a&ssl={ssl}").sslmode == mode
+    assert parse_config(f"postgresql://h/db?namespace=a&ssl={ssl}").parameters["sslmode"] == mode
 
 
 def test_store_options_are_separated_from_libpq_parameters():
@@ -146,10 +146,9 @@ def test_missing_driver_error_names_the_package(monkeypatch):
 
 
 def test_environment_variables_of_libpq_are_taken_into_account(monkeypatch):
-    monkeypatch.setenv("PGSSLMODE", "verify-full")
     monkeypatch.setenv("PGSERVICE", "shop")
     config = parse_config("postgresql://h/db")
-    assert (config.sslmode, config.parameters["target_session_attrs"]) == ("verify-full", "read-write")
+    assert config.parameters["target_session_attrs"] == "read-write"
 
 
 def test_url_and_schema_must_be_strings():

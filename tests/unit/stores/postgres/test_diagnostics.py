@@ -67,7 +67,16 @@ def test_unsafe_setting_is_reported_with_advice(changes, expected):
 )
 def test_unverified_remote_connection_is_a_warning(location, level):
     config = parse_config(f"postgresql://{location}")
-    assert check_network(config.hosts, config.sslmode).level == level
+    assert check_network(config.hosts, config.parameters.get("sslmode", "prefer")).level == level
+
+
+@pytest.mark.parametrize(
+    ("location", "variable", "hosts"),
+    [("/b", "PGHOST", ["db"]), ("localhost/b", "PGHOST", ["localhost"]), ("localhost/b", "PGHOSTADDR", ["db"])],
+)
+def test_environment_supplies_the_host_or_address_that_the_url_lacks(monkeypatch, location, variable, hosts):
+    monkeypatch.setenv(variable, "db")
+    assert parse_config(f"postgresql://{location}").hosts == hosts
 
 
 def test_public_schema_gets_a_warning():
