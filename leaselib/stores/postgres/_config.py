@@ -193,7 +193,8 @@ def _parse_libpq_parameters(credentials: str, location: str, query: str) -> dict
 
 
 def _may_have_several_hosts(parameters: Mapping[str, str]) -> bool:
-    if "service" in parameters or "PGSERVICE" in os.environ or "PGHOST" in os.environ:
+    uses_pghost = "PGHOST" in os.environ and not parameters.get("host")
+    if "service" in parameters or "PGSERVICE" in os.environ or uses_pghost:
         return True
     return any("," in parameters.get(name, "") for name in ("host", "hostaddr", "port"))
 

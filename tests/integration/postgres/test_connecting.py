@@ -108,6 +108,13 @@ def test_network_check_judges_the_hosts_that_libpq_uses(
     assert [finding.found for finding in findings if finding.what == "network"] == [expected]
 
 
+def test_overridden_pghost_does_not_lock_out_a_read_only_role(server, store, role, make_store, monkeypatch):
+    server.sql(f"GRANT postgres TO {role}", f"ALTER ROLE {role} SET default_transaction_read_only = on")
+    monkeypatch.setenv("PGHOST", "127.0.0.1")
+    with make_store(f"postgresql://{role}@127.0.0.1:{server.port}/postgres").read_only() as reader:
+        assert not reader.jobs()
+
+
 def test_connects_when_no_thread_can_be_started(named_store, monkeypatch):
     def refuse(name, target):
         raise RuntimeError("can't create new thread at interpreter shutdown")

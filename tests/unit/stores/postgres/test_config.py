@@ -106,6 +106,24 @@ def test_writable_server_is_selected_among_several_hosts(location, expected):
     assert parse_config(f"postgresql://{location}").parameters.get("target_session_attrs") == expected
 
 
+@pytest.mark.parametrize(
+    ("location", "expected"),
+    [
+        ("a/db", None),
+        ("/db?host=/run/postgresql", None),
+        ("a/db?target_session_attrs=standby", "standby"),
+        ("a,b/db", "read-write"),
+        ("a/db?service=shop", "read-write"),
+        ("/db", "read-write"),
+        ("/db?port=5433", "read-write"),
+        ("/db?hostaddr=127.0.0.1", "read-write"),
+    ],
+)
+def test_pghost_is_ignored_if_the_url_has_a_host(monkeypatch, location, expected):
+    monkeypatch.setenv("PGHOST", "other")
+    assert parse_config(f"postgresql://{location}").parameters.get("target_session_attrs") == expected
+
+
 @pytest.mark.parametrize("scheme", ["postgresql+psycopg", "postgresql+asyncpg", "postgres+psycopg2", "Postgres"])
 def test_schemes_of_other_libraries_are_accepted(scheme):
     assert repr(open_store(f"{scheme}://u:pw@h/db")) == repr(PostgresStore("postgresql://u:pw@h/db"))
