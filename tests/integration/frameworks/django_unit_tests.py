@@ -96,6 +96,24 @@ def test_contradictory_setting_is_refused_at_once(configure, setting, message):
 
 
 @pytest.mark.parametrize(
+    ("key", "advice"),
+    [
+        ("URI", "Did you mean 'url'"),
+        ("DATABASES", "Did you mean 'database'"),
+        ("NAME_SPACE", "Did you mean 'namespace'"),
+        ("TEST_URI", "Did you mean 'test_url'"),
+        ("STRAT", "Did you mean 'start'"),
+        ("TIME_ZONES", "Did you mean 'time_zone'"),
+        ("LEESE", "Did you mean 'lease'"),
+        ("STORE", "Choose from: url, database, .* lease"),
+    ],
+)
+def test_unknown_setting_is_pointed_to_the_right_key(configure, key, advice):
+    with pytest.raises(ConfigurationError, match=f"Unknown option '{key.lower()}'. {advice}"):
+        configure(LEASELIB={key: "memory://"})
+
+
+@pytest.mark.parametrize(
     ("alias", "database", "message"),
     [
         (None, {}, "no store URL"),
