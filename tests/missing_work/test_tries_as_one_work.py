@@ -218,7 +218,7 @@ def test_rerun_of_missing_work_is_refused_if_the_try_succeeds_during_the_command
         site.command("rerun", JOB, OWN_TIME, "--missing", "--detach")
 
     site = reminder("running", 2, rerun)
-    assert "has just been rerun or dismissed" in capsys.readouterr().err
+    assert "is not listed as missing" in capsys.readouterr().err
     assert site.calls == [1, 11]
 
 

@@ -60,6 +60,10 @@ class Crash:
         assert code == 0, out + err
         return out
 
+    def refusal(self, *words):
+        assert run_command(list(words), "sqlite:///jobs.db", self.store) == 1
+        return self._capsys.readouterr().err
+
     @property
     def missing(self):
         (job,) = overview(self.store)
@@ -184,7 +188,7 @@ def test_continued_rerun_of_a_function_without_ctx_repairs_both_slots(crash, kin
 def test_rerun_is_dropped_if_a_repair_does_its_slot_while_it_waits(crash, kind):
     site = crash(kind)
     repair_meanwhile = following_continued_runs(lambda run: site.command("rerun", "--missing", "--yes"))
-    with repair_meanwhile, pytest.raises(StoreError, match="has just been rerun"):
+    with repair_meanwhile, pytest.raises(StoreError, match="has succeeded in the meantime"):
         site.store.rerun("job", "04:00:00Z")
     assert site.done == [3, 4, 5]
 
@@ -267,3 +271,44 @@ def test_refusal_for_lack_of_an_instance_leaves_the_dead_run_alone(crash, kind):
     site.simulation.start()
     site.simulation.advance(minutes=5)
     assert (site.done, [run.status for run in site.store.runs("job")]) == ([], ["running"])
+
+
+def assert_claims_only_that_it_is_not_listed(message):
+    assert "is not listed as missing. An extra run is never listed" in message
+    assert "dismissed" not in message
+    assert "omit" not in message
+
+
+@both_kinds
+@pytest.mark.parametrize("closed_by", ["the next slot", "this command"])
+def test_refusal_does_not_call_an_interrupted_extra_run_done(crash, kind, closed_by):
+    site = crash(kind, max_attempts=1)
+    site.crashes = True
+    extra = site.store.run_now("job")
+    site.restart_at(6)
+    if closed_by == "the next slot":
+        site.simulation.advance(hours=1)
+    assert_claims_only_that_it_is_not_listed(site.refusal("rerun", "job", extra.slot.isoformat(), "--missing"))
+    assert site.store.get("job", extra.slot).status == "interrupted"
+    assert "extra" not in site.done
+
+
+@both_kinds
+def test_refusal_does_not_advise_repeating_an_interrupted_rerun_whose_slot_is_done(crash, kind):
+    site = crash(kind, max_attempts=1)
+    site.crashes = True
+    rerun = site.store.rerun("job", "04:00:00Z")
+    site.restart_at(6)
+    site.command("rerun", "--missing", "--yes")
+    assert_claims_only_that_it_is_not_listed(site.refusal("rerun", "job", rerun.slot.isoformat(), "--missing"))
+    assert site.done.count(4) == 1
+
+
+@both_kinds
+@pytest.mark.parametrize(("max_attempts", "status"), [(3, "success"), (1, "interrupted")])
+def test_plan_says_that_the_repair_deals_with_the_dead_run(crash, kind, max_attempts, status):
+    site = crash(kind, max_attempts=max_attempts)
+    plan = " ".join(site.command("rerun", "--missing", "--dry-run").split())
+    assert "The repair also asks an instance to continue or close an unfinished run." in plan
+    site.command("rerun", "--missing", "--yes")
+    assert site.store.get("job", START.replace(hour=3, minute=0)).status == status
