@@ -1,4 +1,19 @@
-"""The slots that a job is missing, as one set. Add a question about them here, so that no caller combines lists."""
+"""The slots that a job is missing, as one set. Add a question about them here, so that no caller combines lists.
+
+A slot can be in several stored places, so never combine the lists of `JobFacts` yourself. To ask a new question:
+
+1. Add a property to `MissingWork`, which has each slot once. If the answer needs the failed runs, for example their
+   errors or cancellations, add a method to `Review` in `review.py` instead.
+2. Ask it where you need it. `read_review(store, state, timeout)` in `_operations/reviews.py` returns the `Review`, and
+   its `work(now_ms)` returns the `MissingWork`. Each job's plan in a repair has it as `plan.work`, and
+   `_monitoring/repair_report.py` words that plan. `lint-imports` fails if you import the modules behind these.
+3. Test it in `tests/missing_work/model/test_work.py`.
+
+`MissingWork.slots()` omits the ranges of unknown or custom schedules, so use `end_slots` for the oldest or latest slot.
+
+To make the answer a field of every `JobView`, ask it in `read_missing_work` in `_monitoring/failed_slots.py`. Add the
+field to `MissingSummary` there, and to `JobView` as `_model.views` describes. Metrics do not read these fields.
+"""
 
 from __future__ import annotations
 

@@ -10,6 +10,21 @@ and SQL implementations with it, request by request. Comments refer to the rules
 5. With `overlap="skip"`, no run starts while another run of the job has a live lease. A stored one-off waits
    until every other run of its job has ended, under either setting.
 6. A claim for a new run is refused if it arrives too late on the store's clock.
+
+## Changing a lease rule
+
+1. Edit this package. `pytest tests/search/random_operations/test_explorer.py` shows which invariants the change breaks.
+   If you intend that, update `tests/support/history/invariants.py` and the checkers beside it, which restate the rules.
+2. Make the same change in `stores/redis/lua` and `stores/postgres/sql/functions`, where a claim has the same load,
+   decide and apply steps. Also check the fast paths: `FINISH_RUN` and the table's `put_job` on SQLite,
+   `index_plain_start` and `save_plain_success` on Redis, and `index_changed_job_8` on PostgreSQL. If a refused claim
+   starts to write something, `preview_claim` must stop reporting that case.
+3. Increase the schema version as `stores/postgres/_schema.py` describes, unless it is still unreleased. In
+   `tests/compat/test_postgres_wire.py`, give the last entry of `MIGRATION_CHECKSUMS` that version, and the checksum
+   that the failing test then prints.
+4. For a new claim field or skip reason, `tests/compat/test_rules_agree.py` shows each place that lacks it.
+5. Add a test to `tests/lease_rules`, and run
+   `pytest --slow tests/search/random_operations tests/lease_rules tests/contract tests/compat`.
 """
 
 from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim
