@@ -6,7 +6,7 @@ import re
 import textwrap
 from unittest import mock
 
-from leaselib.cli import COMMANDS, build_parser
+from leaselib.cli import COMMANDS, _arguments, build_parser
 from tests.docs.api import outline, render
 from tests.docs.pages import MANUAL
 
@@ -31,24 +31,39 @@ def render_cli():
             f"| [`{name}`](#leaselib-{name}) | {_escape(commands.choices[name].description)} |" for name in COMMANDS
         ]
         parts.append("\n".join(["| Command | Purpose |", "| --- | --- |", *rows]))
+        common = _common_arguments()
+        parts += ["## Common arguments", "Each command's usage line shows which of these it takes.", "\n".join(common)]
         for name in COMMANDS:
-            parts += [f"## leaselib {name}", *_render_help(commands.choices[name])]
+            parts += [f"## leaselib {name}", *_render_help(commands.choices[name], omit=common)]
     return "\n\n".join(parts) + "\n"
 
 
-def _render_help(parser):
-    """Yield a parser's summary, usage, arguments and closing paragraphs."""
+def _common_arguments():
+    """Return the list items for `URL`, `--timeout` and `--json`. A command keeps its own if its help text differs."""
+    parser = argparse.ArgumentParser()
+    _arguments.add_store(parser)
+    _arguments.add_json(parser)
+    return list(_render_arguments(parser))
+
+
+def _render_arguments(parser):
+    """Yield a list item for each of a parser's arguments."""
     formatter = parser.formatter_class(parser.prog)
-    arguments = []
     for action in sorted(parser._actions, key=lambda action: bool(action.option_strings)):
         # Omit aliases of options: the manual lists them once, and Python versions format them differently.
         action.option_strings = [option for option in action.option_strings if option.startswith("--")][:1]
         if action.dest != "help" and action.help not in (None, argparse.SUPPRESS):
             name = formatter._format_action_invocation(action)
-            arguments.append(f"- `{name}`: {_escape(formatter._expand_help(action))}")
+            yield f"- `{name}`: {_escape(formatter._expand_help(action))}"
+
+
+def _render_help(parser, omit=()):
+    """Yield a parser's summary, usage, arguments and closing paragraphs."""
+    arguments = [item for item in _render_arguments(parser) if item not in omit]
     yield _escape(parser.description)
     yield f"```text\n{_render_usage(parser)}\n```"
-    yield "\n".join(arguments)
+    if arguments:
+        yield "\n".join(arguments)
     for paragraph in parser.epilog.strip().split("\n\n"):
         is_example = paragraph.startswith("  ")
         yield f"```shell\n{textwrap.dedent(paragraph)}\n```" if is_example else _escape(paragraph)

@@ -43,6 +43,14 @@ def test_cli_reference_has_no_block_that_is_wider_than_the_site():
     assert max(map(len, lines)) <= 80
 
 
+def test_cli_reference_describes_each_common_argument_once():
+    common, commands = reference.render_cli().partition("## Common arguments")[2].split("\n## ", 1)
+    assert re.findall(r"^- `(\S+?)[ `]", common, re.MULTILINE) == ["URL", "--timeout", "--json"]
+    assert not set(re.findall(r"^- .*", common, re.MULTILINE)) & set(commands.splitlines())
+    assert "[--timeout SECONDS]" in commands
+    assert "- `URL`: The store. Optional with `--check`" in commands  # The URL of `cron` differs.
+
+
 def public_modules():
     """Yield the modules without a private part in their path. Django's need a project, and fixtures have a guide."""
     for path in sorted((PROJECT_ROOT / "leaselib").rglob("*.py")):
