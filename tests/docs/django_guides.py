@@ -27,9 +27,8 @@ def recipients():
 
 class ViewTest(TestCase):
     def test_view_leaves_the_mail_to_a_job(self):
-        self.client.force_login(User.objects.create_user("ann", "ann@example.com"))
         with Simulation(scheduler, "send_welcome") as simulation:
-            self.client.post("/resend/")
+            self.client.post("/sign-up/", ANN)
             assert recipients() == []
             simulation.advance(minutes=1)
         assert recipients() == ["ann@example.com"]

@@ -14,7 +14,6 @@ EXAMPLES = [
     ("stored-jobs.md", "def send_welcome"),
     ("stored-jobs.md", "def sign_up"),
     ("stored-jobs.md", "class SignUpTest"),
-    ("django.md", "def resend_welcome"),
     ("recipes.md", "def load_schedules"),
     ("testing.md", "class EagerTestCase"),
     ("transactions.md", "def store_again"),
@@ -34,7 +33,7 @@ URLS = """
 from django.urls import path
 from shop import views
 
-urlpatterns = [path("sign-up/", views.sign_up), path("resend/", views.resend_welcome)]
+urlpatterns = [path("sign-up/", views.sign_up)]
 """
 
 
