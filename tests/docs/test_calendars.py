@@ -19,7 +19,7 @@ def days_between_next_slots(schedule):
 @pytest.mark.parametrize("week", ["*/2", "2-52/2"])
 def test_step_in_weeks_has_the_stated_gap(week):
     days = days_between_next_slots(Cron(week=week, weekday="mon"))
-    assert f" {days} days " in pages.table("guarantees.md", "Field")[f'week="{week}"']["Result"]
+    assert f" {days} days " in pages.table("rare-cases.md", "Field")[f'week="{week}"']["Result"]
 
 
 def test_step_in_months_does_not_continue_into_the_next_year():
@@ -43,4 +43,4 @@ def test_monthly_job_that_moves_within_one_night_keeps_its_runs_despite_the_warn
         simulation.advance(days=29)
     assert "leaves the month 2026-02 without a run" in caplog.text
     assert days == ["31 Jan", "01 Mar"]
-    assert "only if the job takes its month from `ctx.slot`" in pages.read("guarantees.md")
+    assert "only if the job takes its month from `ctx.slot`" in pages.read("rare-cases.md")

@@ -398,7 +398,7 @@ def test_button_that_the_manual_names_drops_the_reruns_that_a_command_has_queued
     site.command("rerun --missing --detach")
     assert site.scheduler.view("report").queued_reruns == 3
 
-    label = re.search(r"click \*\*(.+?)\*\*", section("managing-jobs.md", "Cancel a run"))[1]
+    label = re.search(r"click \*\*(.+?)\*\*", section("managing-jobs.md", "Repair missing work"))[1]
     app = dashboard(site.scheduler.store, authorize=allow_all)
     page = fetch(app, "/repair")
     assert label in page.text
