@@ -1,6 +1,5 @@
 """The manual's procedures for a rollback, a new password and a new PostgreSQL version run each job once."""
 
-import shlex
 import subprocess
 from contextlib import closing, contextmanager
 
@@ -13,6 +12,7 @@ from tests.docs import pages
 from tests.support.postgres_servers import majors, postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.waiting import until
+from tests.system.backups.procedures import switch_stores
 
 pytestmark = [pytest.mark.release, pytest.mark.system]
 
@@ -135,28 +135,20 @@ def test_jobs_of_a_newer_release_wait_during_a_rollback(tmp_path):
     assert sorted(site.sent) == ["new argument", "new handler", "old"]
 
 
-def test_return_to_the_old_store_resumes_recurring_jobs_and_repeats_no_mail(tmp_path):
+def test_return_to_the_old_store_resumes_recurring_jobs_and_repeats_no_mail(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     old_url, new_url = f"sqlite:///{tmp_path}/old.db", f"sqlite:///{tmp_path}/new.db"
     site, ticks = Site(), []
-
-    def switch(source, target):
-        export, import_ = pages.example("stores.md", "leaselib export sqlite:///jobs.db", "shell").splitlines()
-        for command, url in ((export, source), (import_, target)):
-            _, name, _, *options, file = shlex.split(command)
-            assert main([name, url, *options, str(tmp_path / file)]) == 0
-        for command in pages.example("stores.md", "leaselib pause sqlite:///jobs.db", "shell").splitlines():
-            _, name, _, *options = shlex.split(command)
-            assert main([name, source, *options]) == 0
 
     with closing(open_store(old_url)) as store:
         store.put_job("tick", "tick", Every(seconds=1))
     site.enqueue(old_url, "enqueued in the old store")
-    switch(old_url, new_url)
+    switch_stores(old_url, new_url)
     site.send(new_url, "sent in the new store")
     site.enqueue(new_url, "enqueued in the new store")
 
     returned_url = f"{old_url}?namespace=returned"
-    switch(new_url, returned_url)
+    switch_stores(new_url, returned_url)
     site.send(returned_url, "after")
     with site.scheduler(returned_url) as worker:
         worker.handler("tick")(lambda: ticks.append(True))

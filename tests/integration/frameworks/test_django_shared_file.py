@@ -11,6 +11,8 @@ import pytest
 from leaselib import At, open_store
 from tests.docs import pages
 from tests.support.web import Project
+from tests.system.backups.manual import run_blocks, section
+from tests.system.backups.procedures import Operator
 
 pytestmark = [
     pytest.mark.system,
@@ -81,7 +83,8 @@ def test_sharing_on_purpose_fails_no_check_and_the_notice_can_be_silenced(projec
     assert all(text in warning for text in ("iterator()", "leaselib export", "IMMEDIATE"))
 
 
-def test_move_keeps_the_jobs_repeats_nothing_and_lets_a_loop_save_its_rows(project):
+@pytest.mark.parametrize("source", ["hint", "manual"])
+def test_move_keeps_the_jobs_repeats_nothing_and_lets_a_loop_save_its_rows(project, source, monkeypatch):
     old_url = project.url
     with closing(open_store(old_url)) as old:
         for text in ("sent", "paused"):
@@ -97,16 +100,20 @@ def test_move_keeps_the_jobs_repeats_nothing_and_lets_a_loop_save_its_rows(proje
         assert all(
             text in advice for text in (".gitignore", "backups", "the user who", "transaction_mode", "roll back")
         )
-    export, import_ = re.findall(r"`python (manage\.py leaselib .*?)`", hint)
-    assert all(pages.example("stores.md", command, "shell") for command in (export, import_))
-    project.run(*shlex.split(export))
     (setting,) = re.findall(r"'URL': f'.*?'", hint)
-    project.append(SETTINGS_FILE, f"del LEASELIB['DATABASE']; LEASELIB |= {{{setting}}}")
-    project.run(*shlex.split(import_))
-    assert "leaselib.W006" in project.run("manage.py", "check")
-    _, *commands_for_old_store = pages.example("stores.md", import_, "shell").splitlines()
-    for command in commands_for_old_store:
-        project.run(*shlex.split(command))
+    change_of_url = f"del LEASELIB['DATABASE']; LEASELIB |= {{{setting}}}"
+    if source == "hint":
+        export, import_ = re.findall(r"`python (manage\.py leaselib .*?)`", hint)
+        project.run(*shlex.split(export))
+        project.append(SETTINGS_FILE, change_of_url)
+        project.run(*shlex.split(import_))
+        assert "leaselib.W006" in project.run("manage.py", "check")
+        run_blocks(section("Freeze"), STORE=old_url)
+    else:
+        monkeypatch.chdir(project.folder)
+        operator = Operator(OLD_URL=old_url, NEW_URL=f"sqlite:///{project.folder}/jobs.db")
+        operator.follow("Moving the store to its own file", "stores.md")
+        project.append(SETTINGS_FILE, change_of_url)
 
     project.url = f"sqlite:///{project.folder}/jobs.db"
     with project.running("manage.py", "leaselib", "worker"):

@@ -1,61 +1,153 @@
-"""Perform the manual's procedures for a restore."""
+"""Perform the manual's procedures for a restore, a switch of stores and a rollback."""
 
 import re
+from pathlib import Path
 
 from tests.system.backups.databases import ExportFile
-from tests.system.backups.manual import linked_headings, run_blocks, steps_of, table_row
+from tests.system.backups.manual import (
+    PAGE,
+    heading_of,
+    linked_headings,
+    run_blocks,
+    run_span,
+    section,
+    steps_of,
+    table_row,
+)
+
+# A link to a section of the page, and the rest of its sentence up to the next link, which names the URLs to act on.
+LINK = re.compile(r"\]\((?:backups\.md)?#([\w-]+)\)([^.\[]*)")
+PREFERRING = "Preferring the backup's state of a job"
 
 
 class Operator:
-    """Follows the manual's numbered steps. A subclass knows the records of its site."""
+    """Follows the manual's numbered steps, and performs each linked step on the URLs that the procedure names.
+
+    A subclass knows the records of its site.
+    """
+
+    def __init__(self, **urls):
+        self.urls = urls
+        self.started_url = None
+        self.preferred_jobs = []
+
+    def follow(self, heading, page=PAGE):
+        steps = steps_of(heading, page)
+        assert steps, f"{heading!r} has no steps."
+        for step in steps:
+            for part in re.split(r"\n +- ", step):
+                instruction = " ".join(part.split())
+                if self._applies(instruction):
+                    self.perform(instruction)
+
+    def conditions(self):
+        """Return whether each conditional instruction applies, by its first words."""
+        return {}
+
+    def _applies(self, instruction):
+        if not instruction.startswith(("If ", "To go ")):
+            return True
+        (applies,) = (applies for words, applies in self.conditions().items() if instruction.startswith(words))
+        return applies
+
+    def perform(self, instruction):
+        if instruction.startswith("Run `leaselib"):
+            run_span(instruction, "leaselib", **self.urls)
+        if re.search(r"[Dd]elete (the job's|its) line", instruction):
+            self._delete_preferred_jobs(Path("current.jsonl"))
+        if "use `NEW_URL` wherever those steps say `URL`" in instruction:
+            self.urls["URL"] = self.urls["NEW_URL"]
+        for anchor, rest in LINK.findall(instruction):
+            self.perform_linked_step(heading_of(anchor), re.findall(r"`(\w*URL)`", rest))
+
+    def _delete_preferred_jobs(self, file):
+        for job in self.preferred_jobs:
+            file.write_text(re.sub(rf'.*"name": "{job}".*\n', "", file.read_text()))
+
+    def perform_linked_step(self, heading, names):
+        text, urls = section(heading), [self.urls[name] for name in names]
+        if heading == "Copy the jobs":
+            source, target = urls
+            run_blocks(text, import_codes=self.import_codes(), FROM_URL=source, TO_URL=target)
+        elif heading in ("Freeze", "Resume", "Prevent catch-up"):
+            (url,) = urls
+            run_blocks(text, STORE=url)
+        elif heading == "Delete the orphaned jobs":
+            self.delete_orphans(" ".join(text.split()), *urls)
+        elif heading == "Reconcile":
+            for step in steps_of(heading):
+                self.reconcile(" ".join(step.split()), *urls)
+        elif heading == "Start everything":
+            (self.started_url,) = urls
+        else:
+            # The tests stop their workers, and check the slots once a worker has run.
+            assert heading in ("Stop everything", "Checking the slots since the backup", "Returning to the old store")
+
+    def import_codes(self):
+        """Return the exit codes that the import of "Copy the jobs" may have."""
+        return (0,)
+
+    def delete_orphans(self, text, url):
+        """Delete the jobs whose rows are gone. By default, the site has no rows."""
+
+    def reconcile(self, step, url):
+        """Do one step of "Reconcile". By default, the store has missed nothing."""
+
+
+class RestoreOperator(Operator):
+    """Restores a site's store from a backup."""
 
     def __init__(self, site, database, backup):
+        super().__init__(URL=site.url, NEW_URL=f"{site.url}?namespace=restored")
         self.site = site
         self.database = database
         self.backup = backup
-        self.urls = {"URL": site.url, "NEW_URL": f"{site.url}?namespace=restored"}
+        self.has_export_file = isinstance(backup, ExportFile)
+        self.has_restored_tables = False
         self.needs_deleted_jobs = False
 
     def restore_store_that(self, condition):
         _, procedure = table_row("Choosing a procedure", condition)
-        for heading in linked_headings(procedure):
-            self.follow(steps_of(heading))
+        (heading,) = linked_headings(procedure)
+        self.follow(heading)
+        # The site keeps running while deleted jobs are recovered.
+        self.site.url = self.started_url or self.site.url
 
-    def follow(self, steps):
-        for step in steps:
-            if step.startswith("If you need jobs that only the backup has"):
-                if self.needs_deleted_jobs:
-                    self._recover_from_old_namespace(step)
-                continue
-            if step.startswith("Set the damaged store aside"):
-                self.database.set_aside()
-            is_export = isinstance(self.backup, ExportFile)
-            restores_store = re.search("restore the (store's )?backup with", step.lower())
-            if restores_store and not (is_export and "keep it for step 7" in step):
-                self.backup.restore()
-            usual, alternative, for_export = step.partition("If the backup is an export file, use these commands")
-            if alternative:
-                step = for_export.replace("backup.jsonl", str(self.backup.file)) if is_export else usual
-            if step.startswith("Load the backup") and "BACKUP_URL" not in self.urls:
+    def conditions(self):
+        return {
+            "If you have restored your own tables": self.has_restored_tables,
+            "If you need jobs that only the backup has": self.needs_deleted_jobs,
+            "If instances have run since the store was emptied": bool(self.preferred_jobs),
+            "If a job needs": bool(self.preferred_jobs),
+            "If you restored the store": not self.has_export_file,
+            "If the backup is an export file": self.has_export_file,
+        }
+
+    def perform(self, instruction):
+        if instruction.startswith("Set the damaged store aside"):
+            self.database.set_aside()
+        if self.has_export_file and "Unless the store's backup is an export file" in instruction:
+            return
+        super().perform(instruction)
+
+    def perform_linked_step(self, heading, names):
+        if heading == "Commands for each store":
+            assert names == ["URL"]
+            self.backup.restore()
+        elif heading == "Load the backup":
+            assert names == ["BACKUP_URL"]
+            if "BACKUP_URL" not in self.urls:
                 self.urls["BACKUP_URL"] = self.backup.load_copy()
-            if reference := re.match(r"Follow steps 1 to (\d)", step):
-                (heading,) = linked_headings(step)
-                self.follow(steps_of(heading)[: int(reference[1])])
-            if step.startswith("Start everything with `NEW_URL`"):
-                self.move_to_new_url()
-            run_blocks(step, **self.urls)
-            self.consult_records(step)
+        elif heading == PREFERRING:
+            self.follow(heading)
+        else:
+            super().perform_linked_step(heading, names)
 
-    def _recover_from_old_namespace(self, step):
-        run_blocks(step, **self.urls)
-        first, last = map(int, re.search(r"Follow steps (\d) to (\d)", step).groups())
-        (heading,) = linked_headings(step)
-        self.move_to_new_url()
-        self.follow(steps_of(heading)[first - 1 : last])
+    def import_codes(self):
+        return (0, 1)
 
-    def move_to_new_url(self):
-        self.site.url = self.urls["URL"] = self.urls["NEW_URL"]
 
-    def consult_records(self, step):
-        """Do the part of a step that depends on the application's records."""
-        raise NotImplementedError
+def switch_stores(old_url, new_url):
+    operator = Operator(OLD_URL=old_url, NEW_URL=new_url)
+    operator.follow("Switching stores")
+    assert operator.started_url == new_url

@@ -8,8 +8,8 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command
-from tests.system.backups.procedures import Operator
+from tests.system.backups.manual import run_command, run_span
+from tests.system.backups.procedures import RestoreOperator
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -84,47 +84,40 @@ class UserSite:
         return [user for sent_kind, user in self.sent if sent_kind == kind]
 
 
-class LiteralOperator(Operator):
+class LiteralOperator(RestoreOperator):
     """Does only what a step says. If it says "delete the waiting jobs", those with another state in `status` stay."""
 
     def __init__(self, site, database, backup):
         super().__init__(site, database, backup)
+        self.has_restored_tables = True
         self.run_since_backup = set()
         self.new_reminder_times = {}
+        self.listed = {}
 
-    def consult_records(self, step):
-        step = " ".join(step.split())
-        url = self.urls["NEW_URL" if "NEW_URL" in step else "URL"]
-        for job in self._candidates(step, "that have run", url):
-            if job in self.run_since_backup:
-                self._delete(job, url)
+    def delete_orphans(self, text, url):
+        assert "Delete all jobs whose rows do not exist" in text
+        export = output_of(text, "leaselib export", url)
+        for job, user_id in re.findall(r'"name": "(\w+:(\d+))"', export):
+            if int(user_id) not in self.site.users:
+                run_span(text, "leaselib delete", STORE=url, JOB=job)
 
-        self._delete_jobs_without_rows(step, url)
-
+    def reconcile(self, step, url):
+        if step.startswith("List the paused jobs"):
+            listing = output_of(step, "leaselib status", url)
+            self.listed = dict(re.findall(r"^(\w+:\d+) {2,}\S.*? {2,}(\w+)", listing, re.MULTILINE))
+        if instruction := re.search(r"delete the (?:(?P<state>\w+) )?one-offs that have run", step):
+            for job, state in self.listed.items():
+                if job in self.run_since_backup and instruction["state"] in (None, state):
+                    run_span(step, "leaselib delete", STORE=url, JOB=job)
         if "set the time again" in step:
             for user_id, schedule in self.new_reminder_times.items():
                 UserSite(url).put("reminder", user_id, schedule)
 
-    def _delete_jobs_without_rows(self, step, url):
-        for job in self._candidates(step, "whose rows", url):
-            _, user_id = job.split(":")
-            if int(user_id) not in self.site.users:
-                self._delete(job, url)
 
-    def _candidates(self, step, clause, url):
-        """Return the listed jobs that the step's "delete the ... jobs <clause>" covers, or none if it lacks that."""
-        instruction = re.search(rf"[Dd]elete (?:the|all) (?:(?P<state>\w+) )?(?:jobs|one-offs) {clause}", step)
-        if instruction is None:
-            return []
-        own_command = re.search(r"leaselib status [^`\n]+", step)
-        command = own_command[0] if own_command else "leaselib status URL --handler NAME"
-        with redirect_stdout(io.StringIO()) as listing:
-            assert run_command(command, URL=url, NEW_URL=url, NAME="send") == 0
-        rows = re.findall(r"^(\w+:\d+) {2,}\S.*? {2,}(\w+)", listing.getvalue(), re.MULTILINE)
-        return [job for job, state in rows if instruction["state"] in (None, state)]
-
-    def _delete(self, job, url):
-        assert run_command("leaselib delete URL JOB", URL=url, JOB=job) == 0
+def output_of(text, containing, url):
+    with redirect_stdout(io.StringIO()) as output:
+        run_span(text, containing, STORE=url)
+    return output.getvalue()
 
 
 @pytest.fixture

@@ -1,6 +1,5 @@
 """After a switch of stores, a run that was handed over completes, and a rollback neither repeats nor loses work."""
 
-import re
 import threading
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta, timezone
@@ -10,7 +9,8 @@ import pytest
 
 from leaselib import At, Every, Scheduler, overview
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command, run_span, section, steps_of
+from tests.system.backups.manual import run_command
+from tests.system.backups.procedures import PREFERRING, Operator, switch_stores
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -60,19 +60,6 @@ class Site:
         return sorted(self.completed)
 
 
-def follow(heading, page, old_url, new_url):
-    """Run the commands of a procedure's steps, from code blocks and code spans alike."""
-    _, _, steps = section(heading, page).partition("\n1. ")
-    for name, arguments in re.findall(r"leaselib (export|import|pause|cancel)([^`\n]*)", steps):
-        # A command names its store with an example URL or a placeholder, or leaves that to manage.py.
-        options = re.sub(r"\S+://\S+|\w*URL", "", arguments)
-        assert run_command(f"leaselib {name} URL {options}", URL=new_url if name == "import" else old_url) == 0
-
-
-def switch_stores(old_url, new_url):
-    follow("Switching stores", "stores.md", old_url, new_url)
-
-
 @pytest.fixture
 def site(database):
     site = Site()
@@ -88,13 +75,13 @@ def new_url(stack):
 @pytest.mark.parametrize(
     ("heading", "page"),
     [
-        ("Switching stores", "stores.md"),
+        ("Switching stores", "backups.md"),
         pytest.param("Moving the store to its own file", "stores.md", marks=pytest.mark.release),
-        pytest.param("Preferring the backup's state of a job", "backups.md", marks=pytest.mark.release),
+        pytest.param(PREFERRING, "backups.md", marks=pytest.mark.release),
     ],
 )
 def test_rollback_repeats_no_run(site, database, new_url, heading, page):
-    follow(heading, page, database.url, new_url)
+    Operator(URL=database.url, OLD_URL=database.url, NEW_URL=new_url).follow(heading, page)
 
     assert site.work(new_url) == JOBS
     assert site.work(database.url) == []
@@ -116,8 +103,9 @@ def test_run_continues_once_after_a_switch_back(site, database, new_url):
 def test_cancelled_runs_wait_for_a_rerun_after_the_old_store_is_resumed(site, database, new_url):
     switch_stores(database.url, new_url)
 
-    run_span(section("Returning to the old store", "stores.md"), "resume", OLD_URL=database.url)
+    Operator(OLD_URL=database.url, NEW_URL=new_url).follow("Resuming the old store's jobs")
 
+    assert site.work(new_url) == []
     assert site.work(database.url) == []
     with site.worker(database.url) as worker:
         for job in JOBS:
@@ -134,9 +122,9 @@ class Reminders:
         self.sent = []
         self._stack = stack
 
-    def application(self, url):
-        scheduler = Scheduler(url, jitter=0, poll_interval=0.1)
-        scheduler.handler("remind")(lambda user: self.sent.append(user))
+    def application(self, url, remind=None):
+        scheduler = Scheduler(url, jitter=0, poll_interval=0.1, heartbeat=0.5)
+        scheduler.handler("remind")(remind or (lambda user: self.sent.append(user)))
         self._stack.callback(scheduler.store.close)
         return scheduler
 
@@ -149,24 +137,59 @@ class Reminders:
             else:
                 scheduler.put_job(user, "remind", At(time), kwargs={"user": user})
 
+    def hand_over(self, url, users):
+        """Stop a worker while it is building these users' reminders."""
+        started = []
+
+        def build_slowly(ctx, user):
+            started.append(user)
+            ctx.sleep(60)
+            self.sent.append(user)
+
+        with self.application(url, build_slowly):
+            until(lambda: sorted(started) == sorted(users), "the reminders to start")
+
     def serve(self, url):
         """Run a worker until no reminder is due."""
         with self.application(url) as worker:
 
             def is_settled(view):
                 is_for_later = view.next is not None and view.next > datetime.now(timezone.utc)
-                return view.state == "success" or view.paused or is_for_later
+                return view.state in ("success", "failed") or view.paused or is_for_later
 
             until(lambda: all(map(is_settled, overview(worker.store))), "the due reminders to be sent")
 
 
-def go(direction, old_url, new_url):
-    """End a rollback in the new store or in an unused namespace of the old one, and return that URL."""
-    if direction == "forward":
-        return new_url
-    returned_url = f"{old_url}?namespace=returned"
-    switch_stores(new_url, returned_url)
-    return returned_url
+class RollbackOperator(Operator):
+    """Ends a rollback. `changes` has the last time that each reminder got under the old URL, or None for a deletion."""
+
+    def __init__(self, site, old_url, new_url, direction, changes, sent_at_last_time=()):
+        final_url = new_url if direction == "forward" else f"{old_url}?namespace=returned"
+        super().__init__(OLD_URL=old_url, NEW_URL=new_url, FINAL_URL=final_url)
+        self.site = site
+        self.direction = direction
+        self.sent = [user for user in site.sent if user in changes]
+        self.withdrawn = [user for user, time in changes.items() if time is None]
+        self.unsent = {user: time for user, time in changes.items() if time and user not in sent_at_last_time}
+
+    def end_rollback(self):
+        """Follow the steps, and return the URL with which they start the site."""
+        self.follow("Returning to the old store")
+        return self.started_url
+
+    def conditions(self):
+        return {"To go forward": self.direction == "forward", "To go back": self.direction == "back"}
+
+    def reconcile(self, step, url):
+        if "delete the one-offs that have run" in step:
+            self.site.change(url, dict.fromkeys(self.sent))
+        elif "deleted on purpose" in step:
+            self.site.change(url, dict.fromkeys(self.withdrawn))
+        elif "have not succeeded, and are not in" in step:
+            stored = self.site.application(url).store.jobs()
+            self.site.change(url, {user: time for user, time in self.unsent.items() if user not in stored})
+        elif "set the time again" in step:
+            self.site.change(url, self.unsent)
 
 
 @pytest.mark.parametrize("direction", ["forward", "back"])
@@ -187,22 +210,47 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     last_changes = {"created last": now, "snoozed": now}
     site.change(old_url, last_changes)
 
-    abandon, repeat, delete, start, _ = steps_of("Returning to the old store", "stores.md")
-    for command in ("pause", "cancel"):
-        run_span(abandon, command, OLD_URL=old_url)
-    assert "create, edit and delete the same jobs" in repeat
-    site.change(new_url, changes | last_changes)
-    assert "delete each one-off that has succeeded" in delete
-    assert "unless your application gave it a new time" in delete
-    site.change(new_url, {user: None for user in site.sent if user not in last_changes})
-    assert "To go back, switch from it" in start
-    final_url = go(direction, old_url, new_url)
+    sent_at_last_time = set(site.sent) - set(last_changes)
+    operator = RollbackOperator(site, old_url, new_url, direction, changes | last_changes, sent_at_last_time)
+    final_url = operator.end_rollback()
 
     site.serve(final_url)
     site.serve(old_url)
     wanted = ["advanced", "created", "created last", "newer, advanced", "snoozed", "snoozed", "untouched"]
     assert sorted(site.sent) == wanted
     assert site.application(final_url).view("postponed").state == "waiting"
+
+
+@pytest.mark.parametrize("direction", ["forward", pytest.param("back", marks=pytest.mark.release)])
+def test_runs_that_the_rollback_handed_over_respect_later_changes(database, new_url, stack, direction):
+    site, old_url = Reminders(stack), database.url
+    slot = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(minutes=1)
+    site.change(old_url, {"later": slot + timedelta(days=1)})
+    switch_stores(old_url, new_url)
+    users = ["withdrawn", "moved and sent", "moved and waiting", "untouched"]
+    site.change(new_url, dict.fromkeys(users, slot))
+    site.hand_over(new_url, users)
+
+    now = datetime.now(timezone.utc)
+    changes = {"withdrawn": None, "moved and sent": now}
+    site.change(old_url, changes)
+    site.serve(old_url)
+    assert site.sent == ["moved and sent"]
+    changes["moved and waiting"] = now
+    site.change(old_url, {"moved and waiting": now})
+
+    final_url = RollbackOperator(site, old_url, new_url, direction, changes, ["moved and sent"]).end_rollback()
+
+    with site.application(final_url) as worker:
+        until(lambda: "moved and waiting" in site.sent, "the reminder at its new time")
+        until(lambda: not worker.store.unfinished(users), "the runs that were handed over to end")
+        assert site.sent == ["moved and sent", "moved and waiting"]
+        # The last step reruns the only work that is still wanted, and that was done under neither URL.
+        assert worker.view("untouched").state == "failed"
+        assert run_command(f"leaselib rerun URL untouched {slot.isoformat()}", URL=final_url) == 0
+    site.serve(old_url)
+    site.serve(new_url)
+    assert site.sent == ["moved and sent", "moved and waiting", "untouched"]
 
 
 @pytest.mark.parametrize("direction", ["forward", pytest.param("back", marks=pytest.mark.release)])
@@ -223,15 +271,12 @@ def test_each_slot_of_a_rollback_runs_once(database, new_url, stack, direction):
         until(lambda: site.sent, "the slot to run under the old URL")
     until(lambda: datetime.now(timezone.utc) > slot + timedelta(seconds=3), "a pause to count the slot as lost")
 
-    _, _, prevent_catch_up, _, settle = steps_of("Returning to the old store", "stores.md")
-    assert "Pause and resume" in prevent_catch_up
-    for action in ("pause", "resume"):
-        assert run_command(f"leaselib {action} URL edited", URL=new_url) == 0
-    final_url = go(direction, old_url, new_url)
+    final_url = RollbackOperator(site, old_url, new_url, direction, changes={}).end_rollback()
+
     with site.application(final_url) as worker:
-        until(lambda: "untouched" in site.sent, "the other job to catch up")
-        assert [lost.first for lost in worker.view("edited").lost] == [slot]
-        assert "dismiss" in settle
+        for user in ("edited", "untouched"):
+            assert [lost.first for lost in worker.view(user).lost] == [slot]
+        assert run_command(f"leaselib rerun URL untouched {slot.isoformat()}", URL=final_url) == 0
         assert run_command("leaselib dismiss URL edited", URL=final_url) == 0
         assert run_command("leaselib rerun URL --missing --yes", URL=final_url) == 0
     assert site.sent == ["edited", "untouched"]
