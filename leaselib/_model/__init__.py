@@ -14,4 +14,18 @@ The code uses these terms besides those of the manual:
   jobs, or one instance that has added or removed the job since. See `registry`.
 - *Trimming* deletes a job's oldest runs. The *watermark* is the highest slot that was ever trimmed or purged.
 - The *horizon* is the latest slot that may start now. See `rules.horizon_ms`.
+
+These types hold a job and its runs, here and in the layers above:
+
+| type | what it is |
+| --- | --- |
+| `RunRecord` | One run, as the store keeps it. Its public form is `Run`. |
+| `JobRecord` | What the store keeps about a job apart from its runs: counters and the metadata |
+| `JobMetadata`, `JobFacts` | The JSON object in that record, and a typed view of it |
+| `JobState` | A job as it is read: its metadata, newest run and unfinished runs. Its public form is `JobStatus`. |
+| `Entry` | A row of the entry table |
+| `LoadedJob` | A job in an instance's memory, with its claims |
+| `Review` | A `JobState` with the effects of its ended runs applied |
+| `MissingWork` | The slots that a `Review` shows to need a rerun, each once |
+| `DefinedJob`, `JobView` | A `JobState` with its definition and instances, and the public summary made of it |
 """

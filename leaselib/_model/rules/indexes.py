@@ -18,6 +18,8 @@ The poll for stored jobs reads `abandoned` to find their dead runs. Every run of
 its definition. Requiring one leaves out the scheduled runs of jobs in code, which the expired-lease scan finds.
 
 A store updates its indexes whenever it writes a job.
+
+With these indexes, no poll, page or action on one job has to read all jobs.
 """
 
 from __future__ import annotations
