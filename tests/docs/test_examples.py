@@ -61,7 +61,7 @@ def test_pytest_example_passes(project):
 
 
 def test_asyncio_recipe_uses_a_connection_of_the_applications_loop(load_example):
-    example = load_example(pages.example("handlers.md", "run_coroutine_threadsafe"))
+    example = load_example(pages.example("servers.md", "run_coroutine_threadsafe"))
     scheduler = example["scheduler"]
 
     async def run_application():

@@ -15,7 +15,7 @@ from tests.support.harness import START_MS, JobSpec, Work, World
 SLOT_MS = START_MS + 10 * MINUTE_MS
 """Stands for the table's 02:00."""
 MARGIN_MS = 5_000
-ROWS = re.findall(r"(?m)^\| (.+) \| (02:.+) \| (.+) \| (.+) \|$", pages.read("schedules.md"))
+ROWS = re.findall(r"(?m)^\| (.+) \| (02:.+) \| (.+) \| (.+) \|$", pages.read("configuration.md"))
 
 
 def time_ms(cell):
@@ -55,7 +55,7 @@ just_before_and_after = pytest.mark.parametrize(
 
 
 def test_every_row_is_checked():
-    assert [options.strip("`") for options, *_ in ROWS] == ["The defaults", *pages.table("schedules.md", "Options")]
+    assert [options.strip("`") for options, *_ in ROWS] == ["The defaults", *pages.table("configuration.md", "Options")]
 
 
 @pytest.mark.parametrize(("options", "limit"), [(options, limit) for options, limit, _, _ in ROWS])
