@@ -42,10 +42,14 @@ class OneJob:
         if self._is_stored:
             self.world.store.put_job("job", "send", self._schedule)
 
-    def start_instance(self, *, share=0.5, threads=4):
-        """Start an instance. Its random delays lie at `share` of their range, or anywhere if that is None."""
+    def start_instance(self, *, share=0.5, threads=4, after=()):
+        """Start an instance. Its random delays lie at `share` of their range, or anywhere if that is None.
+
+        It adds the job after the other jobs in `after`.
+        """
         jobs = [] if self._is_stored else [JobSpec("job", self._schedule, job_options(self._options))]
-        instance = self.world.instance(*jobs, name=f"i{len(self.world.instances)}", workers=threads, share=share)
+        name = f"i{len(self.world.instances)}"
+        instance = self.world.instance(*after, *jobs, name=name, workers=threads, share=share)
         if self._is_stored:
             instance.add_handler(function=lambda ctx: None, **self._options)
         return instance

@@ -17,6 +17,23 @@ def test_run_that_outlasts_a_lease_succeeds_in_its_first_attempt(job):
     assert (job.run().status, job.starts()) == ("success", [(0, "scheduled")])
 
 
+@pytest.mark.parametrize("has_seen_it", [False, True])
+@pytest.mark.parametrize("reason", ["stopping", "timeout", "unreachable"])
+def test_handler_that_returns_after_an_abort_succeeds_while_it_has_the_current_token(job, reason, has_seen_it):
+    job.work = Work(27_000)
+    runner = job.start_first_run(backups=1, max_runtime=10 if reason == "timeout" else None)
+    if reason == "stopping":
+        runner.stop()
+    elif reason == "unreachable":
+        job.world.cut("heartbeat")
+    job.advance_to(26)
+    assert runner.attempt().abort.reason == reason
+    runner.attempt().abort.seen = has_seen_it
+    job.world.restore()
+    job.advance(2 * LEASE)
+    assert (job.run().status, job.starts()) == ("success", [(0, "scheduled")])
+
+
 def test_expired_run_is_still_stored_as_running(driver: StoreDriver) -> None:
     driver.win()
     with driver.assert_unchanged():

@@ -1,5 +1,6 @@
 """Heartbeats: a runner keeps moving the end of its lease forward."""
 
+import itertools
 from datetime import timedelta
 
 import pytest
@@ -8,9 +9,9 @@ from leaselib import ConfigurationError
 from leaselib._config.options import job_options
 from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
-from tests.lease_rules.one_job import LEASE
-from tests.support.core_scenarios import heartbeat_times, running_attempt
-from tests.support.harness import Delivery
+from tests.lease_rules.one_job import HEARTBEAT, LEASE
+from tests.support.core_scenarios import heartbeat_times, locked, running_attempt
+from tests.support.harness import Delivery, lost_request, lost_response
 
 
 @in_states(live, expired)
@@ -59,4 +60,25 @@ def test_runner_may_miss_several_heartbeats(job):
     runner = job.start_first_run(backups=1)
     runner.freeze(24_000)
     job.advance(2 * LEASE)
+    assert (runner.signals, job.starts()) == ({}, [(0, "scheduled")])
+
+
+FAILURES = {
+    "lost request": lost_request(),
+    "lost response": lost_response(),
+    "timeout": lost_request(after_ms=2_000),
+    "locked run": Delivery(error=locked()),
+}
+
+
+@pytest.mark.parametrize("times", [1, 4])
+@pytest.mark.parametrize("failure", FAILURES)
+def test_failed_heartbeat_is_retried_within_a_heartbeat_and_the_runner_keeps_its_run(job, failure, times):
+    runner = job.start_first_run(backups=1)
+    job.world.inject(FAILURES[failure], "heartbeat", times=times)
+    job.advance_to(2 * LEASE)
+    sent_ms = heartbeat_times(job.world)
+    assert len(sent_ms) > times
+    assert max(later - earlier for earlier, later in itertools.pairwise(sent_ms)) <= HEARTBEAT * 1000
+    assert job.lease_end() >= job.now + LEASE - HEARTBEAT
     assert (runner.signals, job.starts()) == ({}, [(0, "scheduled")])

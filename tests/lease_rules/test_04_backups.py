@@ -6,7 +6,9 @@ from datetime import timedelta
 
 import pytest
 
+from leaselib._model.requests import ScanExpired
 from leaselib._model.views import Attempt, Run
+from leaselib._util.clock import to_ms
 from tests.contract.store_driver import JOB, StoreDriver, reported_run
 from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE
 from tests.support.core_scenarios import (
@@ -17,6 +19,7 @@ from tests.support.core_scenarios import (
     runner_and_backup,
     without_catch_up,
 )
+from tests.support.harness import START_MS, Work, World, spec
 from tests.support.tiers import slow_except
 
 
@@ -29,6 +32,26 @@ def test_backup_checks_at_random_every_one_to_two_heartbeats(seed: int):
     assert len(gaps) > 15
     assert all(HEARTBEAT_MS <= gap <= 2 * HEARTBEAT_MS for gap in gaps)
     assert len(set(gaps)) > 10, "the times are random"
+
+
+def found_by_a_check(driver: StoreDriver) -> list[Run]:
+    """Return what a backup's check finds. Like an instance, it looks back only a little before its previous check."""
+    request = ScanExpired(since_ms=to_ms(driver.store.now()) - LEASE_MS, jobs=(JOB,))
+    return [record.to_run() for record in driver.store.send_request(request).expired]
+
+
+@pytest.mark.parametrize("ending", ["expire", "release"])
+@pytest.mark.parametrize("renewal", ["heartbeat", "resend"])
+def test_check_finds_a_run_that_has_outlasted_its_first_lease(driver: StoreDriver, renewal: str, ending: str) -> None:
+    """A store that keeps an index of leases must update it with every change of a lease."""
+    for previous_attempt in (None, 1):
+        response = driver.win(lease=LEASE, takeover_of=previous_attempt)
+        for _ in range(6):
+            driver.clock.advance(LEASE / 2)
+            assert found_by_a_check(driver) == []
+            assert getattr(driver, renewal)(response)
+        getattr(driver, ending)(response)
+        assert found_by_a_check(driver) == [driver.run()]
 
 
 def test_takeover_starts_the_next_attempt(driver: StoreDriver) -> None:
@@ -101,6 +124,41 @@ def test_adding_another_job_does_not_delay_a_takeover(job, added_at):
     backup.add(without_catch_up("other", every=HOUR, lease=27))
     job.advance_to(LEASE + 2 * HEARTBEAT)
     assert job.starts() == [(0, "scheduled"), (0, "takeover")]
+
+
+@pytest.mark.parametrize(("fault", "reason"), [("kill", "takeover"), ("stop", "hand-over")])
+@pytest.mark.parametrize("is_added_first", [True, False], ids=["added first", "added last"])
+@pytest.mark.parametrize(("lease", "heartbeat"), [(600, 120), (30, 14), (12, 2)])
+def test_job_with_another_lease_delays_no_takeover_or_hand_over(job, lease, heartbeat, is_added_first, fault, reason):
+    other = without_catch_up("other", every=HOUR, lease=lease, heartbeat=heartbeat)
+    job.start_first_run()
+    if is_added_first:
+        job.start_instance(share=1.0, after=[other])
+    else:
+        job.start_instance(share=1.0).add(other)
+    job.end_lease_at(35, fault)
+    job.expect_takeover()
+    assert job.starts() == [(0, "scheduled"), (0, reason)]
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+@pytest.mark.parametrize("heartbeats", list(itertools.permutations([2, 5, 40])), ids=str)
+def test_each_job_of_an_instance_is_continued_within_its_own_bound(heartbeats, fault):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000, abort_delay_ms=0)
+    jobs = [spec(f"job-{seconds}", every=HOUR, lease=3 * seconds, heartbeat=seconds) for seconds in heartbeats]
+    runner = world.instance(*jobs, name="runner")
+    world.advance(0)
+    backup = world.instance(*jobs, name="backup", share=1.0)
+    world.advance(11_000)
+    getattr(runner, fault)()
+    world.advance(0)
+    lease_ends = {job.name: to_ms(world.run(START_MS, job.name).lease_end) for job in jobs}
+    world.advance(200_000)
+    starts = {event.job: at_ms for at_ms, event in backup.emitted if event.name == "start"}
+    assert starts.keys() == lease_ends.keys()
+    for job in jobs:
+        assert 0 <= starts[job.name] - lease_ends[job.name] <= 2 * job.options.heartbeat_ms
 
 
 def test_takeover_typically_follows_a_crash_by_about_one_lease(job):

@@ -45,3 +45,16 @@ def test_old_run_is_never_retried_after_a_newer_one(driver: StoreDriver) -> None
     driver.complete(5, overlap="allow")
     driver.expire(old)
     assert driver.claim(0, takeover_of=1).outcome == "interrupted"
+
+
+@pytest.mark.parametrize("ending", ["expire", "release"])
+def test_new_run_replaces_only_the_dead_runs_of_older_slots(driver: StoreDriver, ending: str) -> None:
+    """Only `overlap="allow"` lets a run start beside a live run, or after the run of a newer slot."""
+    driver.clock.advance(10)
+    driver.win(0, overlap="allow", lease=600)
+    for response in [driver.win(at, overlap="allow") for at in (1, 2, 4)]:
+        getattr(driver, ending)(response)
+    new = driver.win(3, overlap="allow")
+    assert new.interrupted == (driver.slot_ms(1), driver.slot_ms(2))
+    assert [driver.run(at).status for at in range(5)] == ["running", "interrupted", "interrupted", "running", "running"]
+    assert driver.claim(4, takeover_of=1, overlap="allow").outcome == "won"

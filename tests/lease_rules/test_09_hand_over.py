@@ -1,8 +1,12 @@
 """Hand-over: an instance that stops releases its runs, so that a backup need not wait for their leases."""
 
+import pytest
+
+from leaselib import Aborted, MemoryStore, Scheduler
+from leaselib.testing import Simulation
 from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
-from tests.lease_rules.one_job import HEARTBEAT, LEASE
+from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE
 from tests.support.harness import Work
 
 
@@ -51,6 +55,33 @@ def test_handler_that_returns_after_the_stop_signal_succeeds(job):
     job.start_first_run(backups=1).stop()
     job.advance(2 * LEASE)
     assert (job.run().status, job.starts()) == ("success", [(0, "scheduled")])
+
+
+def poll_the_signal(ctx):
+    ctx.checkpoint("working")
+    assert ctx.signal.is_set()
+
+
+def wait_for_the_signal(ctx):
+    ctx.checkpoint("working")
+    assert ctx.signal.wait(LEASE)
+
+
+def catch_the_abort(ctx):
+    ctx.checkpoint("working")
+    with pytest.raises(Aborted):
+        ctx.check()
+
+
+@pytest.mark.parametrize("handler", [poll_the_signal, wait_for_the_signal, catch_the_abort])
+def test_handler_that_sees_the_stop_signal_and_then_returns_succeeds(handler):
+    scheduler = Scheduler(MemoryStore())
+    scheduler.every(hours=1, name="job")(handler)
+    with Simulation(scheduler, instances=2) as simulation:
+        simulation.after_checkpoint(1, scheduler.stop)
+        simulation.advance(HOUR + 3 * LEASE)
+        assert [event.name for event in simulation.events if event.job == "job"] == ["start", "success"]
+        assert [run.status for run in simulation.store.runs("job")] == ["success"]
 
 
 def test_handler_that_outlasts_the_stop_timeout_is_taken_over_when_its_lease_expires(job):

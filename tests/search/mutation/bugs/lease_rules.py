@@ -80,3 +80,38 @@ edit(
     "return not plan.takeovers",
     LeaseRules(),
 )
+edit(
+    "scan_follows_the_heartbeat_of_the_last_job",
+    "_core.claims.expired_scan:ExpiredLeaseScan.job_added",
+    "heartbeat_ms < self._heartbeat_ms",
+    "heartbeat_ms != self._heartbeat_ms",
+    LeaseRules(),
+)
+edit(
+    "new_run_supersedes_newer_runs",
+    "_model.rules.claims:supersedes",
+    "other.slot_ms < started.slot_ms",
+    "other.slot_ms > started.slot_ms",
+    LeaseRules(),
+)
+edit(
+    "failed_heartbeat_is_not_retried",
+    "_core.attempts.leases:PendingHeartbeat.on_error",
+    "heartbeat_due_ms = now_ms  #",
+    "heartbeat_due_ms = None  #",
+    LeaseRules(),
+)
+edit(
+    "heartbeat_of_a_locked_run_is_not_retried",
+    "_core.attempts.leases:PendingHeartbeat.on_error",
+    "now_ms + delay_ms",
+    "None",
+    LeaseRules(),
+)
+edit(
+    "return_after_seeing_the_abort_is_no_success",
+    "_core.attempts.lifecycle:choose_completion",
+    "if has_returned:",
+    "if has_missed_abort:",
+    LeaseRules(),
+)

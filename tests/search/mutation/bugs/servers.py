@@ -46,6 +46,20 @@ edit(
     LeaseRules("redis"),
 )
 edit(
+    "lua_new_run_supersedes_newer_runs",
+    "lua",
+    "dead_run.slot < started.slot",
+    "dead_run.slot > started.slot",
+    LeaseRules("redis"),
+)
+edit(
+    "lua_heartbeat_leaves_the_lease_index",
+    "lua",
+    "index_run(runs_key, field, run)\n  call('HSET', runs_key, field, text)",
+    "if is_shortened then index_run(runs_key, field, run) end\n  call('HSET', runs_key, field, text)",
+    LeaseRules("redis"),
+)
+edit(
     "lua_ignores_the_version_of_a_stored_job",
     "lua",
     "if request.version ~= metadata.version then return 'rescheduled' end",
@@ -101,6 +115,13 @@ edit(
     "sql",
     "r.token = p_token",
     "true",
+    LeaseRules("postgres"),
+)
+edit(
+    "sql_new_run_supersedes_newer_runs",
+    "sql",
+    "dead_slot_ms < request.slot_ms",
+    "dead_slot_ms > request.slot_ms",
     LeaseRules("postgres"),
 )
 edit(
