@@ -4,7 +4,7 @@
 
 - A test that takes `driver` sends requests to a store, and runs on every store.
 - A test that takes `job` runs instances on virtual time, once with a job in code and once with a stored job.
-- A test of what a handler sees runs a real one in a `Simulation`.
+- A test of what a handler sees runs a real one in a `Simulation`. One test of `stop()` uses real threads.
 - The other tests of instances use a `World` with a job in code, which `spec()` makes due every minute by default.
 
 Unless a test says otherwise, a lease lasts 30 seconds, a heartbeat is sent every 5, and there is no jitter. An

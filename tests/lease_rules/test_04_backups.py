@@ -10,7 +10,7 @@ from leaselib._model.requests import ScanExpired
 from leaselib._model.views import Attempt, Run
 from leaselib._util.clock import to_ms
 from tests.contract.store_driver import JOB, StoreDriver, reported_run
-from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE
+from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE, OneJob
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
@@ -136,7 +136,7 @@ def test_job_with_another_lease_delays_no_takeover_or_hand_over(job, lease, hear
         job.start_instance(share=1.0, after=[other])
     else:
         job.start_instance(share=1.0).add(other)
-    job.end_lease_at(35, fault)
+    job.end_lease_at(95, fault)
     job.expect_takeover()
     assert job.starts() == [(0, "scheduled"), (0, reason)]
 
@@ -159,6 +159,23 @@ def test_each_job_of_an_instance_is_continued_within_its_own_bound(heartbeats, f
     assert starts.keys() == lease_ends.keys()
     for job in jobs:
         assert 0 <= starts[job.name] - lease_ends[job.name] <= 2 * job.options.heartbeat_ms
+
+
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+@pytest.mark.parametrize("share", [0.0, 0.5, 1.0])
+@pytest.mark.parametrize("late_ms", [1, 100])
+def test_backup_claims_as_soon_as_it_finds_a_dead_run_even_if_its_timers_are_a_little_late(late_ms, share, fault):
+    """Real timers are never exact, so a backup must not mistake that for a suspension of its machine."""
+    job = OneJob(is_stored=False)
+    job.start_first_run()
+    backup = job.start_instance(share=share)
+    schedule = job.world.at
+    job.world.at = lambda at_ms, owner, action: schedule(at_ms + (late_ms if owner is backup else 0), owner, action)
+    job.end_lease_at(95, fault)  # Long after the first lease, whose end the backup checks with a timer of its own.
+    lease_end_ms = to_ms(job.run().lease_end)
+    job.expect_takeover()
+    found_ms = min(scan.sent_ms for scan in job.world.sent("scan", backup.name) if scan.sent_ms >= lease_end_ms)
+    assert 0 <= to_ms(job.run().started_at) - found_ms < 1_000
 
 
 def test_takeover_typically_follows_a_crash_by_about_one_lease(job):

@@ -64,6 +64,22 @@ def test_crashes_between_hand_overs_count_against_max_attempts(driver: StoreDriv
     assert (driver.run().attempt, driver.run().handovers) == (5, 2)
 
 
+def test_resent_requests_neither_use_up_nor_add_attempts(driver: StoreDriver) -> None:
+    """An instance sends a request again if the response is lost."""
+    first = driver.win(max_attempts=2)
+    assert driver.resend(first, max_attempts=2).outcome == "won"
+    assert driver.release(first)
+    driver.clock.advance(1)
+    with driver.assert_unchanged():
+        assert driver.release(first)
+    for previous_attempt in (1, 2):
+        latest = driver.win(takeover_of=previous_attempt, max_attempts=2)
+        assert driver.resend(latest, takeover_of=previous_attempt, max_attempts=2).outcome == "won"
+        driver.expire(latest)
+    assert driver.claim(takeover_of=3, max_attempts=2).outcome == "interrupted"
+    assert (driver.run().attempt, driver.run().handovers) == (3, 1)
+
+
 def test_deploys_use_up_no_attempts():
     world = World()
     world.work = lambda instance, attempt: Work(600_000, abort_delay_ms=10)

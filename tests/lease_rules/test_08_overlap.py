@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from tests.contract.store_driver import StoreDriver
+from tests.contract.store_driver import StoreDriver, ms, reported_run
 from tests.lease_rules.one_job import date_of
 from tests.support.harness import START_MS, Work, World, spec
 from tests.support.tiers import slow_except
@@ -28,6 +28,19 @@ def test_takeover_is_refused_while_another_run_is_live(driver: StoreDriver) -> N
     assert (response.outcome, response.run) == ("overlap", driver.run(0))
     assert driver.finish(older)
     assert driver.claim(1, takeover_of=1).outcome == "won"
+
+
+@pytest.mark.parametrize("takeover_of", [None, 1], ids=["new run", "takeover"])
+@pytest.mark.parametrize("offset_ms", [-2000, -500, -1, 0])
+def test_run_blocks_others_exactly_until_its_lease_ends(
+    driver: StoreDriver, offset_ms: int, takeover_of: int | None
+) -> None:
+    lease_end = reported_run(driver.win(0)).lease_end
+    if takeover_of:
+        driver.win(1, overlap="allow", lease=5)
+    driver.set_now(lease_end + ms(offset_ms))
+    response = driver.claim(1, takeover_of=takeover_of)
+    assert response.outcome == ("overlap" if response.now < lease_end else "won")
 
 
 def test_slots_that_come_due_during_a_run_are_skipped(job):

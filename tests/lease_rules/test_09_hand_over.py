@@ -1,5 +1,7 @@
 """Hand-over: an instance that stops releases its runs, so that a backup need not wait for their leases."""
 
+import threading
+
 import pytest
 
 from leaselib import Aborted, MemoryStore, Scheduler
@@ -8,6 +10,7 @@ from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
 from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE
 from tests.support.harness import Work
+from tests.support.runtime import RARELY, started
 
 
 @in_states(live, expired)
@@ -94,3 +97,18 @@ def test_handler_that_outlasts_the_stop_timeout_is_taken_over_when_its_lease_exp
     assert job.lease_end() == 10 + LEASE
     job.expect_takeover()
     assert job.run().handovers == 0
+
+
+def test_real_scheduler_stops_renewing_after_the_stop_timeout_although_its_process_lives_on():
+    """Only the runtime's threads enforce that timeout, so this test runs in real time."""
+    store = MemoryStore()
+    may_return = threading.Event()
+    with started(store, lease=0.3, jitter=0) as runner, started(store, lease=0.3, jitter=0) as backup:
+        try:
+            runner.run(lambda ctx: may_return.wait(), max_attempts=100)
+            runner.wait("start")
+            assert not runner.scheduler.stop(timeout=0.05)
+            backup.scheduler.add(lambda ctx: None, RARELY, name="job", max_attempts=100)
+            assert backup.wait("start").reason == "takeover"
+        finally:
+            may_return.set()

@@ -153,6 +153,15 @@ def test_catch_up_option_sets_that_window(job, age, is_caught_up):
     assert job.starts() == ([(0, "catch-up")] if is_caught_up else [])
 
 
+@pytest.mark.parametrize(("age", "is_caught_up"), [(9, True), (30, False)])
+def test_longer_max_late_does_not_widen_that_window_for_a_job_in_code(age, is_caught_up):
+    world = World()
+    world.advance(age * 1000)
+    a = world.instance(spec(every=HOUR, catch_up=10, max_late=60))
+    world.advance(30_000)
+    assert a.summary("start") == ([("start", "catch-up")] if is_caught_up else [])
+
+
 @pytest.mark.parametrize("work_ms", [1_000, 70_000], ids=["it ran", "it overlapped"])
 def test_slot_that_was_claimed_is_not_caught_up(job, work_ms):
     job.work = Work(work_ms)

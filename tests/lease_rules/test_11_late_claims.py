@@ -19,6 +19,14 @@ def test_claim_is_late_after_max_late_plus_ten_seconds(driver: StoreDriver, max_
     assert (response.run is None) == late == (driver.store.get(JOB, driver.base) is None)
 
 
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+@pytest.mark.parametrize("reason", ["scheduled", "catch-up", "manual"])
+def test_every_kind_of_new_claim_can_be_late(driver: StoreDriver, reason: str, overlap: str) -> None:
+    with driver.assert_unchanged():
+        assert driver.claim(-71, max_late=60, reason=reason, overlap=overlap).outcome == "late"
+    assert driver.claim(0, max_late=60, reason=reason, overlap=overlap).outcome == "won"
+
+
 def test_claim_that_the_network_holds_up_for_minutes_starts_no_run(job):
     job.define()
     job.world.inject(Delivery(out_ms=400_000), "claim", times=1)

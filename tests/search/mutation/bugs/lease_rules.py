@@ -115,3 +115,31 @@ edit(
     "if has_missed_abort:",
     LeaseRules(),
 )
+edit(
+    "catch_up_claim_is_never_late",
+    "_model.rules.claims:decide_new_run",
+    "+ LATE_TOLERANCE_MS:",
+    '+ LATE_TOLERANCE_MS and request.reason != "catch-up":',
+    LeaseRules(),
+)
+edit(
+    "overlap_ignores_the_last_second_of_a_lease",
+    "_model.rules.claims:find_live_run",
+    "run.live(now_ms)",
+    "run.live(horizon_ms(now_ms))",
+    LeaseRules(),
+)
+edit(
+    "runtime_renews_after_the_stop_timeout",
+    "_runtime.scheduler_thread:SchedulerThread.abandon",
+    "self.coordinator.abandon()",
+    "pass",
+    LeaseRules(),
+)
+edit(
+    "late_timer_counts_as_a_suspension",
+    "_core.claims.expired_scan:ExpiredLeaseScan.start_round",
+    "late_ms > self._heartbeat_ms",
+    "late_ms > 0",
+    LeaseRules(),
+)

@@ -125,6 +125,13 @@ edit(
     LeaseRules("postgres"),
 )
 edit(
+    "sql_counts_a_resent_release_twice",
+    "sql",
+    "ELSIF v_run.released THEN",
+    "ELSIF v_run.status <> 'running' THEN",
+    LeaseRules("postgres"),
+)
+edit(
     "sql_counts_hand_overs_as_attempts",
     "sql",
     "run.attempt - run.handovers >=",
