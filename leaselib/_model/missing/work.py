@@ -6,7 +6,8 @@ A slot can be in several stored places, so never combine the lists of `JobFacts`
    errors or cancellations, add a method to `Review` in `review.py` instead.
 2. Ask it where you need it. `read_review(store, state, timeout)` in `_operations/reviews.py` returns the `Review`, and
    its `work(now_ms)` returns the `MissingWork`. Each job's plan in a repair has it as `plan.work`, and
-   `_monitoring/repair_report.py` words that plan. `lint-imports` fails if you import the modules behind these.
+   `_monitoring/repair_report.py` words that plan. `lint-imports` fails if another package imports the modules
+   behind these.
 3. Test it in `tests/missing_work/model/test_work.py`.
 
 `MissingWork.slots()` omits the ranges of unknown or custom schedules, so use `end_slots` for the oldest or latest slot.
@@ -29,7 +30,6 @@ from leaselib._model.rules import MIN_TIME_MS
 
 Part = Literal["all", "lost", "failed", "none"]
 """Which of a job's ranges to include."""
-
 
 class MissingWork:
     """Slots that need a rerun. Each appears once, although a slot in a range is open too if its rerun has failed.
