@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 ACCESS_RULES = """
 hostssl all postgres 127.0.0.1/32 trust
 hostssl all app 127.0.0.1/32 scram-sha-256
+hostssl all banned 127.0.0.1/32 reject
 hostnossl all plain 127.0.0.1/32 scram-sha-256
 """
 HANDSHAKE_PIECE = 2
@@ -29,7 +30,7 @@ def module_server():
             command.split(), cwd=server.data, user=owner.st_uid, umask=0o077, check=True, capture_output=True
         )
         (server.data / "pg_hba.conf").write_text(ACCESS_RULES)
-        server.options["ssl"] = "on"
+        server.options |= {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3"}
         server.start()
         yield server
 
@@ -53,6 +54,8 @@ def test_cut_handshake_is_an_outage(proxy, make_store, query):
         ("plain:wrong", "", "authentication failed"),
         ("plain:wrong", "?sslmode=disable", "authentication failed"),
         ("plain:secret", "?sslmode=require", "no pg_hba"),
+        ("banned:secret", "", "pg_hba.conf rejects"),
+        ("app:secret", "?ssl_max_protocol_version=TLSv1.2", "protocol version"),
         ("stranger:secret", "", "no pg_hba"),
     ],
 )
