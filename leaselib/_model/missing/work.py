@@ -31,6 +31,7 @@ from leaselib._model.rules import MIN_TIME_MS
 Part = Literal["all", "lost", "failed", "none"]
 """Which of a job's ranges to include."""
 
+
 class MissingWork:
     """Slots that need a rerun. Each appears once, although a slot in a range is open too if its rerun has failed.
 

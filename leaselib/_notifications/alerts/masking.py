@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from itertools import groupby
 
+BEFORE_REDIS_LOGIN = r"(?i:(?:redis|valkey)s?(?:\+\w+)?://|unix://(?!/))(?=[^\s:]+@)"
+"""The start of a URL whose login has no colon. redis-cli reads such a login as a password."""
 _UP_TO_LAST_AT_SIGN = r"""(?P<secret>(?:(?!["'][,}\]]|://)\S)+)(?=@)"""
 """A URL ends at a space, at the next URL, or with its string in JSON."""
 _WEB_PORT = re.compile(r"https?://[^:]+:\d{1,5}[/?#]")
-"""In a web address, this is a port instead of a password, and a later `@` belongs to the path or the query."""
+"""Matches a web address with a port. `_URL_PASSWORD` would take that port for a password if an `@` follows."""
 
 _URL_PASSWORD = re.compile(r"\w{0,20}://[^\s:/\[]*:" + _UP_TO_LAST_AT_SIGN)
 _SECRET_QUERY_PARAMETER = re.compile(
@@ -16,8 +18,7 @@ _SECRET_QUERY_PARAMETER = re.compile(
 )
 _PASSWORD_ASSIGNMENT = re.compile(r"password=(?P<secret>\S.*)", re.IGNORECASE)
 """Matches the rest of the line, because quotes, escapes and cuts make the end of the value unknowable."""
-_REDIS_LOGIN = re.compile(r"(?:redis|valkey)s?(?:\+\w+)?://(?=[^\s:]+@)" + _UP_TO_LAST_AT_SIGN, re.IGNORECASE)
-"""redis-cli reads a login without a colon as a password."""
+_REDIS_LOGIN = re.compile(BEFORE_REDIS_LOGIN + _UP_TO_LAST_AT_SIGN)
 
 
 def mask_secrets(text: str) -> str:

@@ -50,9 +50,12 @@ def test_check_hides_only_the_password_of_a_url(cli, command):
     assert f"Command: {command.replace('PASSWORD', '***')}\n" in cli("cron", "crontab", "--check", "--tz=UTC").out
 
 
-def test_check_hides_a_password_in_the_form_of_redis_cli(cli):
-    Path("crontab").write_text("@daily redis-cli -u redis://1a/b@c?@host:6379/0 ping")
-    assert "Command: redis-cli -u redis://***@host:6379/0 ping\n" in cli("cron", "crontab", "--check", "--tz=UTC").out
+@pytest.mark.parametrize("scheme", ["redis", "REDISS", "valkey+cluster"])
+def test_check_hides_a_password_in_the_form_of_redis_cli(cli, scheme):
+    Path("crontab").write_text(f"@daily redis-cli -u {scheme}://1a/b@c?@host:6379/0 ping")
+    assert (
+        f"Command: redis-cli -u {scheme}://***@host:6379/0 ping\n" in cli("cron", "crontab", "--check", "--tz=UTC").out
+    )
 
 
 def test_check_shows_the_input_and_runs_at_the_start(cli):

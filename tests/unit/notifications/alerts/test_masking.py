@@ -78,6 +78,8 @@ def test_nothing_becomes_visible_that_masking_in_turn_hides(seed):
         ("postgresql://db:5432/shop?token=a@b&user=app", "postgresql://db:***&user=app"),
         ("redis://secret@cache:6379/0 is down", "redis://***@cache:6379/0 is down"),
         ("redis://app:secret@cache", "redis://app:***@cache"),
+        ("unix://secret@/run/redis.sock", "unix://***@/run/redis.sock"),
+        ("unix:///run/redis@1.sock", "unix:///run/redis@1.sock"),
         ("postgresql://app@db/shop", "postgresql://app@db/shop"),
         ('["redis://cache","ann@example.com"]', '["redis://cache","ann@example.com"]'),
     ],
