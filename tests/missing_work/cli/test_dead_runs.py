@@ -273,8 +273,8 @@ def test_refusal_for_lack_of_an_instance_leaves_the_dead_run_alone(crash, kind):
     assert (site.done, [run.status for run in site.store.runs("job")]) == ([], ["running"])
 
 
-def assert_claims_only_that_it_is_not_listed(message):
-    assert "is not listed as missing. An extra run is never listed" in message
+def assert_explains_without_advice(message, explanation):
+    assert f"is not listed as missing. {explanation}" in message
     assert "dismissed" not in message
     assert "omit" not in message
 
@@ -288,7 +288,8 @@ def test_refusal_does_not_call_an_interrupted_extra_run_done(crash, kind, closed
     site.restart_at(6)
     if closed_by == "the next slot":
         site.simulation.advance(hours=1)
-    assert_claims_only_that_it_is_not_listed(site.refusal("rerun", "job", extra.slot.isoformat(), "--missing"))
+    refusal = site.refusal("rerun", "job", extra.slot.isoformat(), "--missing")
+    assert_explains_without_advice(refusal, "An extra run is never listed")
     assert site.store.get("job", extra.slot).status == "interrupted"
     assert "extra" not in site.done
 
@@ -300,7 +301,8 @@ def test_refusal_does_not_advise_repeating_an_interrupted_rerun_whose_slot_is_do
     rerun = site.store.rerun("job", "04:00:00Z")
     site.restart_at(6)
     site.command("rerun", "--missing", "--yes")
-    assert_claims_only_that_it_is_not_listed(site.refusal("rerun", "job", rerun.slot.isoformat(), "--missing"))
+    refusal = site.refusal("rerun", "job", rerun.slot.isoformat(), "--missing")
+    assert_explains_without_advice(refusal, "It has already succeeded.")
     assert site.done.count(4) == 1
 
 
