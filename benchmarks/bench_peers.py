@@ -34,6 +34,8 @@ from harness.processes import Figures, measure, measure_backlog, throughput
 Results = dict[tuple[str, str], Figures]
 """By store and library."""
 
+STORED = "leaselib-stored"
+"""leaselib with recurring stored jobs. Like APScheduler, it then loads each job from the store."""
 PEERS = ("apscheduler", "huey", "celery", "procrastinate")
 PACKAGES = ("apscheduler", "huey", "celery", "celery-redbeat", "procrastinate")
 SECONDS = 2
@@ -54,6 +56,7 @@ ONE_OFF_COLUMNS = [
 ]
 CHART_TITLE = "leaselib and other schedulers: short runs"
 CHART_NOTES = [
+    "leaselib: jobs in code, unless the row says stored jobs.",
     "Delay: from the due time of a run to its start, with 100 jobs due each second.",
     "CPU time: of the instance's processes, not of the store's server.",
     "Duplicates: slots that ran more than once with two instances. The other figures use one.",
@@ -73,12 +76,17 @@ def compare_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: 
 
 
 def summarize_rounds(rounds: Mapping[tuple[str, str], Sequence[Figures]]) -> Results:
-    """Return the medians, with the range of each library's ratio to leaselib's throughput in the same round."""
+    """Return the medians, with the range of each library's ratio to leaselib's throughput in the same round.
+
+    If `STORED` was measured, the range of the ratio to it is added too.
+    """
     results = {}
     for (kind, name), their_rounds in rounds.items():
-        our_rounds = rounds[kind, "leaselib"]
-        ratios = [theirs["runs"] / ours["runs"] for theirs, ours in zip(their_rounds, our_rounds, strict=True)]
-        results[kind, name] = {**median_figures(their_rounds), "min_ratio": min(ratios), "max_ratio": max(ratios)}
+        figures = results[kind, name] = median_figures(their_rounds)
+        for baseline, key in (("leaselib", "ratio"), (STORED, "stored_ratio")):
+            if our_rounds := rounds.get((kind, baseline)):
+                ratios = [theirs["runs"] / ours["runs"] for theirs, ours in zip(their_rounds, our_rounds, strict=True)]
+                figures.update({f"min_{key}": min(ratios), f"max_{key}": max(ratios)})
     return results
 
 

@@ -84,28 +84,21 @@ def write_part(name: str, tables: str, setup: str, page: Path = PAGE) -> None:
 
 
 def headline(results: bench_peers.Results) -> str:
-    """Compare the throughput with that of the fastest other library, on each store that instances can share."""
+    """Compare both kinds of job with the fastest other library, on each store that instances can share."""
     rows = []
     for kind in ("sqlite", "redis", "postgres"):
         rates = {name: figures["runs"] for (store, name), figures in results.items() if store == kind}
-        own_rate = rates.pop("leaselib")
+        own_rates = {"ratio": rates.pop("leaselib"), "stored_ratio": rates.pop(bench_peers.STORED)}
         fastest = max(rates, key=rates.__getitem__)
         theirs = results[kind, fastest]
-        # The results have their ratio to us, and this table has ours to them.
-        lowest, highest = 1 / theirs["max_ratio"], 1 / theirs["min_ratio"]
-        ratio = f"{number(own_rate / theirs['runs'])}× ({number(lowest)}–{number(highest)})"
-        rows.append([STORES[kind], LIBRARIES[fastest].title, ratio, "Yes" if theirs["twice"] else "No"])
-    heads = [
-        "Store",
-        "Fastest other library measured",
-        "leaselib's ratio to it (range)",
-        "Two instances of that library ran a slot twice",
-    ]
-    introduction = (
-        "The table compares how many [short scheduled runs](benchmarks/README.md#scheduled-jobs) one process starts "
-        f"per second.\nIts figures are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
-    )
-    return f"{introduction}\n\n{markdown_table(heads, rows, text_columns=len(heads))}"
+        row = [STORES[kind], LIBRARIES[fastest].title]
+        for key, own_rate in own_rates.items():
+            # The results have their ratio to us, and this table has ours to them.
+            lowest, highest = 1 / theirs[f"max_{key}"], 1 / theirs[f"min_{key}"]
+            row.append(f"{number(own_rate / theirs['runs'])}× ({number(lowest)}–{number(highest)})")
+        rows.append(row)
+    heads = ["Store", "Fastest other library", "Jobs in code", "Recurring stored jobs"]
+    return markdown_table(heads, rows, text_columns=len(heads))
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
@@ -128,10 +121,15 @@ def render_failover(results: Results) -> str:
 
 
 def scheduled(servers: Servers, options: argparse.Namespace) -> str:
-    results = bench_peers.compare_scheduled(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
+    libraries = (bench_peers.STORED, *bench_peers.PEERS)
+    results = bench_peers.compare_scheduled(servers, libraries, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
     (HERE / "peers.svg").write_text(bench_peers.scheduled_chart(results), "utf-8")
-    write_section("scheduled", headline(results), HERE.parent / "README.md")
-    return bench_peers.scheduled_table(results)
+    introduction = (
+        "The table shows leaselib's [throughput](benchmarks/README.md#scheduled-jobs) relative to another library's, "
+        f"with its range.\nThe figures are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
+    )
+    write_section("scheduled", f"{introduction}\n\n{headline(results)}", HERE.parent / "README.md")
+    return f"{headline(results)}\n\n{bench_peers.scheduled_table(results)}"
 
 
 def one_offs(servers: Servers, options: argparse.Namespace) -> str:

@@ -65,14 +65,15 @@ def test_headline_has_the_fastest_library_and_the_range_of_ratios_within_rounds(
     measured = {}
     for kind in ("sqlite", "redis", "postgres"):
         measured[kind, "leaselib"] = rounds(100, 200, 400)
+        measured[kind, "leaselib-stored"] = rounds(50, 150, 300)
         measured[kind, "huey"] = rounds(50, 125, 100, twice=20)
     measured["redis", "celery"] = rounds(200, 250, 400)
     measured["postgres", "procrastinate"] = rounds(10, 20, 900)
     results = publish.bench_peers.summarize_rounds(measured)
 
     assert publish.headline(results).splitlines()[-3:] == [
-        "| SQLite | Huey | 2.0× (1.6–4.0) | Yes |",
-        "| Redis | Celery + RedBeat | 0.8× (0.5–1.0) | No |",
-        "| PostgreSQL | Huey | 2.0× (1.6–4.0) | Yes |",
+        "| SQLite | Huey | 2.0× (1.6–4.0) | 1.5× (1.0–3.0) |",
+        "| Redis | Celery + RedBeat | 0.8× (0.5–1.0) | 0.6× (0.25–0.75) |",
+        "| PostgreSQL | Huey | 2.0× (1.6–4.0) | 1.5× (1.0–3.0) |",
     ]
     assert "| Redis | Celery + RedBeat | 250 (1.2×, 1.0–2.0) |" in publish.bench_peers.scheduled_table(results)
