@@ -1,11 +1,14 @@
 """A server that accepts only TLS. By default, libpq follows a failed TLS attempt with a plain one, which it refuses."""
 
 import subprocess
+from contextlib import contextmanager
 
+import psycopg
 import pytest
 
 from tests.support.postgres_servers import postgres_server
 from tests.support.sql_stores import raises_permanent, raises_transient
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -19,8 +22,8 @@ HANDSHAKE_PIECE = 2
 """The server's first piece accepts the request for TLS."""
 
 
-@pytest.fixture(scope="module")
-def module_server():
+@contextmanager
+def tls_server(**options):
     with postgres_server() as server:
         server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'", "CREATE ROLE plain LOGIN PASSWORD 'secret'")
         server.stop()
@@ -30,8 +33,14 @@ def module_server():
             command.split(), cwd=server.data, user=owner.st_uid, umask=0o077, check=True, capture_output=True
         )
         (server.data / "pg_hba.conf").write_text(ACCESS_RULES)
-        server.options |= {"ssl": "on", "ssl_min_protocol_version": "TLSv1.3"}
+        server.options |= {"ssl": "on", **options}
         server.start()
+        yield server
+
+
+@pytest.fixture(scope="module")
+def module_server():
+    with tls_server(ssl_min_protocol_version="TLSv1.3") as server:
         yield server
 
 
@@ -63,3 +72,20 @@ def test_real_rejection_is_permanent(server, make_store, login, query, cause):
     store = make_store(f"postgresql://{login}@127.0.0.1:{server.port}/postgres{query}")
     with raises_permanent(cause):
         store.ping()
+
+
+def accepts_connections(server):
+    try:
+        server.admin().close()
+    except psycopg.OperationalError:
+        return False
+    return True
+
+
+def test_server_without_a_usable_cipher_is_a_permanent_error(make_store):
+    cipher_for_another_key_type = "ECDHE-ECDSA-AES128-GCM-SHA256"
+    with tls_server(ssl_max_protocol_version="TLSv1.2") as server:
+        server.sql(f"ALTER SYSTEM SET ssl_ciphers = '{cipher_for_another_key_type}'", "SELECT pg_reload_conf()")
+        until(lambda: not accepts_connections(server), "the server to reload its ciphers")
+        with raises_permanent("handshake failure"):
+            make_store(server.url()).ping()
