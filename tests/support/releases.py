@@ -26,7 +26,8 @@ RELEASE_1_2_2 = "a066ae13"
 RELEASE_1_2_3 = "71168601"
 RELEASE_1_2_4 = "3f1d8411"
 RELEASE_1_2_5 = "d3392ebc"
-PREVIOUS_RELEASE = RELEASE_1_2_5
+RELEASE_1_2_6 = "db5e838e"
+PREVIOUS_RELEASE = RELEASE_1_2_6
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -47,6 +48,7 @@ RELEASES = (
     RELEASE_1_2_3,
     RELEASE_1_2_4,
     RELEASE_1_2_5,
+    RELEASE_1_2_6,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 
