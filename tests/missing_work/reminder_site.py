@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from leaselib import At, Scheduler, overview
+from leaselib._model.requests import Finish, UpdateJobMetadata
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
@@ -12,6 +13,14 @@ MINUTE = timedelta(minutes=1)
 
 def fail(ctx):
     raise OSError("no mail today")
+
+
+def is_next_try(request):
+    return isinstance(request, UpdateJobMetadata) and '"retry": [' in request.changes
+
+
+def is_finish(request):
+    return isinstance(request, Finish)
 
 
 class Site:

@@ -12,11 +12,10 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, overview
 from leaselib._model.later_tries import RetryPolicy, waiting_try
-from leaselib._model.requests import Finish, UpdateJobMetadata
 from leaselib.integrations.flask import Jobs
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import FakeContext, Simulation
-from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail
+from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail, is_finish, is_next_try
 from tests.support.stored_runs import state_of
 
 
@@ -25,14 +24,6 @@ def site():
     site = Site()
     with site.simulation:
         yield site
-
-
-def is_next_try(request):
-    return isinstance(request, UpdateJobMetadata) and '"retry": [' in request.changes
-
-
-def is_finish(request):
-    return isinstance(request, Finish)
 
 
 def unreachable():
@@ -143,20 +134,6 @@ def test_lost_response_counts_the_try_once(site):
     site.intercept(is_next_try, lambda execute: (execute(), unreachable())[1])
     site.play(fail, fail)
     assert (site.calls, site.sent, site.alerts) == ([1, 11, 31], ["tea"], [])
-
-
-def test_store_outage_beyond_the_lease_only_delays_the_next_try(site):
-    execute = site.store.execute
-
-    def fail_with_the_store(ctx):
-        site.store.execute = lambda requests, _: [unreachable() for _ in requests]
-        fail(ctx)
-
-    site.simulation.start()
-    site.play(fail_with_the_store, minutes=4, max_runtime=10)
-    site.store.execute = execute
-    site.play(max_runtime=10)
-    assert (site.calls, site.runs()) == ([1, 14], [("failed", 1), ("success", 1)])
 
 
 def test_try_that_the_store_refuses_is_reported_and_listed(site, caplog):

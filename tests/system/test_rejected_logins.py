@@ -89,3 +89,35 @@ def test_run_survives_rejected_logins_and_its_success_is_stored(start_server):
             recorder.wait("success")
             assert scheduler.view(name).state == "success"
     assert [len(recorder.events(name)) for name in ("start", "lost", "store_error")] == [1, 0, 1]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("start_server", [redis_logins, postgres_logins], ids=["redis", "postgres"])
+def test_one_off_that_fails_during_rejected_logins_gets_its_next_try(start_server):
+    may_fail, tries = threading.Event(), []
+    with start_server() as logins:
+        scheduler = Scheduler(logins.url, **OPTIONS)
+        recorder = Recorder(scheduler)
+
+        @scheduler.handler
+        def send(ctx):
+            tries.append(ctx.slot)
+            with ctx.retry_later(on=OSError, delay=1):
+                if len(tries) == 1:
+                    may_fail.wait(60)
+                    raise OSError("The mail server is down.")
+
+        scheduler.enqueue(send, jitter=0)
+        with closing(scheduler.store), scheduler:
+            try:
+                recorder.wait("start")
+                logins.reject()
+            finally:
+                may_fail.set()
+            until(lambda: logins.rejected_count() >= REJECTED_LOGINS, "the runner to keep trying", within_s=10)
+            logins.accept()
+            recorder.wait("success")
+    assert [event.error for event in recorder.events("failed")] == [
+        "OSError: The mail server is down. (another try follows)"
+    ]
+    assert len(tries) == 2

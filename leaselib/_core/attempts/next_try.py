@@ -39,6 +39,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         self._policy = attempt.ending.retry_policy
         self._wants_try = self._policy is not None
         self._sent_version: str | None = None
+        self._first_rejection_ms: int | None = None
 
     def build(self, now_ms: int) -> GetJobStates | None:
         return None if self._attempt.state is AttemptState.CLOSED else GetJobStates((self._run.job,), counted=1)
@@ -70,7 +71,9 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         shard, run = self._shard, self._run
-        if error.transient:
+        if error.job is None and not error.transient and self._first_rejection_ms is None:
+            self._first_rejection_ms = now_ms
+        if error.transient or self._is_locked_out(error):
             if error.job is not None:
                 shard.health.record_job_error(self._attempt.job, run.token, error, run.slot_ms)
             shard.outbox.delayed.push(self, now_ms + shard.timing.request_retry_ms)
@@ -80,6 +83,18 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         if self._wants_try:
             self._annotate("the store refused the next try")
         self._shard.outbox.send(self._outcome)
+
+    def _is_locked_out(self, error: StoreError) -> bool:
+        """Return whether the store has answered nothing since it first rejected this request, as with a refused login.
+
+        The outcome cannot be stored then either, so waiting costs nothing. If the store rejects only this request,
+        retrying would keep marking the channel as down, and so stop the other jobs.
+        """
+        if error.job is not None or self._first_rejection_ms is None:
+            return False
+        health = self._shard.health
+        last_response_ms = max(health.main.last_response_ms or 0, health.heartbeat.last_response_ms or 0)
+        return last_response_ms <= self._first_rejection_ms
 
     def _prepare_outcome(self, state: JobState) -> None:
         """Note in the attempt what has become of the try that its handler asked for."""

@@ -1,6 +1,6 @@
 """Deliberate bugs in `ctx.retry_later()`."""
 
-from tests.search.mutation.detectors import Workday
+from tests.search.mutation.detectors import FailingTest, Workday
 from tests.search.mutation.table import edit
 
 edit(
@@ -13,7 +13,21 @@ edit(
 edit(
     "outage_ends_the_tries",
     "_core.attempts.next_try:NextTry.on_error",
-    "if error.transient:",
+    "if error.transient or self._is_locked_out(error):",
     "if False:",
     Workday("L26", first=6_000),
+)
+edit(
+    "rejection_ends_the_tries",
+    "_core.attempts.next_try:NextTry.on_error",
+    " or self._is_locked_out(error)",
+    "",
+    Workday("L26", first=6_000),
+)
+edit(
+    "refused_next_try_is_resent_forever",
+    "_core.attempts.next_try:NextTry._is_locked_out",
+    "last_response_ms <= self._first_rejection_ms",
+    "True",
+    FailingTest("missing_work/test_later_tries_and_store_errors.py"),
 )
