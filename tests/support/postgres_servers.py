@@ -202,9 +202,9 @@ class PostgresServer:
         }
         flags = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
         self._process = _Process([self._bin / "postgres", "-D", self.data, *flags], self.folder, "postgres", self._env)
-        until(self._is_ready, f"PostgreSQL at port {self.port}; its log ends: {self.log_tail()}")
+        until(self.is_ready, f"PostgreSQL at port {self.port}; its log ends: {self.log_tail()}")
 
-    def _is_ready(self) -> bool:
+    def is_ready(self) -> bool:
         assert self._process is not None
         assert self._process.popen.poll() is None, f"PostgreSQL exited during startup: {self.log_tail()}"
         with contextlib.suppress(psycopg.OperationalError), self.admin(connect_timeout=2):
