@@ -36,6 +36,18 @@ def test_claim_that_the_network_holds_up_for_minutes_starts_no_run(job):
     assert (job.run(), job.starts()) == (None, [])
 
 
+@pytest.mark.parametrize(("delay_ms", "wins"), [(65_000, True), (150_000, False)])
+def test_claim_is_late_after_max_late_although_runs_are_kept_for_the_longer_catch_up(job, delay_ms, wins):
+    job.define(max_late=60, catch_up=300)
+    job.world.inject(Delivery(out_ms=delay_ms), "claim", times=1)
+    instance = job.start_instance()
+    job.advance_to(1)
+    assert job.world.sent("claim")
+    instance.kill()  # Otherwise it would catch the slot up with a new claim.
+    job.advance_to(200)
+    assert (job.run() is not None) == wins
+
+
 @pytest.mark.parametrize(("max_late", "keep"), [(60.0, None), (60.0, 300.0), (300.0, 60.0), (0.0, 0.0)])
 @pytest.mark.parametrize("offset_ms", [-2000, 0, 1, 3000])
 def test_run_is_kept_while_a_late_claim_can_arrive(
