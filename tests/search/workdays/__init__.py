@@ -44,6 +44,8 @@ Seeds
 - From 6000: one-offs that use `ctx.retry_later()`. `reminders` has their plan, program and checks.
 - From 7000: a store that is slow for minutes, or keeps pausing. `slow_store` has these days.
 
+If a seed below 6000 ends in 500 to 599, each outage is replaced by a rejection: a permanent error for every request.
+
 Replaying and comparing
 -----------------------
 

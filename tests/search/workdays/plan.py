@@ -37,6 +37,8 @@ RECOVERY_INTERVAL_MS = 40_000
 """The interval of the jobs on those days, which time their incidents by the slots."""
 FIRST_STALL_SEED = 5_000
 """From this seed on, instances are held up: while slots queue up, or while a call hangs."""
+REJECTION_SEED_ENDINGS = range(500, 600)
+"""On the days whose seeds end like this, the store rejects every request instead of being down."""
 CENSUS_INTERVAL_MS = 14_300
 """How often the days from `FIRST_LIST_SEED` on log the list. Other days do so only in the evening."""
 FULL_HISTORY = 10_000
@@ -140,6 +142,14 @@ class Plan:
 
 
 def make_plan(seed: int) -> Plan:
+    plan = _day_with_outages(seed)
+    if seed % 1_000 not in REJECTION_SEED_ENDINGS:
+        return plan
+    actions = [replace(action, kind="rejection") if action.kind == "outage" else action for action in plan.actions]
+    return replace(plan, actions=tuple(actions))
+
+
+def _day_with_outages(seed: int) -> Plan:
     if seed >= FIRST_STALL_SEED:
         return _queue_day(seed) if seed % 2 == 0 else _stalled_hang_day(seed)
     if seed >= FIRST_RECOVERY_SEED:

@@ -40,6 +40,7 @@ CALM_MS = 70_000
 MAX_DRAIN_MS = 2_000_000
 INSTANCE_LATENCY_S = 0.02
 EVENING_WORK_MS = 50
+MAX_REJECTION_BACKOFF_MS = 30_000
 MAX_WAIT_FOR_CALL_MS = 25_000
 MAX_WAIT_FOR_TAKEOVER_MS = LEASE_MS + 3 * HEARTBEAT_MS
 
@@ -217,6 +218,7 @@ class Actions:
 
     lose_responses = outage
     duplicate = hold = partialmethod(outage, lag_ms=MAX_LAG_MS)
+    rejection = partialmethod(outage, lag_ms=MAX_REJECTION_BACKOFF_MS)
 
     def outage_after_claim(self, action):
         """Begin an outage when a claim has won, so that its instance does not learn of the lease."""

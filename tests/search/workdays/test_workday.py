@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.search.workdays.runner import assert_days_pass, run_day
+from tests.search.workdays.runner import assert_days_pass, plan_of, run_day
 from tests.support.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, extract_release
 from tests.support.tiers import release_except
 
@@ -35,6 +35,13 @@ def test_work_survives_crashes_changes_and_hung_reruns(seed):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", release_except([5_002, 5_004, 5_005], 5_002))
 def test_queued_slots_are_listed_and_stalled_calls_are_not_repeated(seed):
+    assert_days_pass("memory", [seed], new_store=list)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", [501, 504, 1_502, 2_500, 2_501, 5_503])
+def test_due_work_runs_or_is_accounted_for_despite_rejections(seed):
+    assert any(action.kind == "rejection" for action in plan_of(seed).actions)
     assert_days_pass("memory", [seed], new_store=list)
 
 

@@ -57,9 +57,9 @@ class World:
     """What the instances and clients share.
 
     Attributes:
-        faults: How many faults of each kind affect the network. During an `outage` no request reaches the store. The
-            others affect half of the batches: `lose_responses`, `duplicate`, and `hold`, which delivers a batch after
-            its sender has given up.
+        faults: How many faults of each kind affect the network. During an `outage` no request reaches the store, and
+            during a `rejection` each gets a permanent error. The others affect half of the batches: `lose_responses`,
+            `duplicate`, and `hold`, which delivers a batch after its sender has given up.
         records: The latest `record` entry of each job.
         attempts: The `attempt` entry of each token that has won. Its `leases` are the periods of a live lease.
         broken_jobs: The jobs whose handlers fail.
@@ -132,6 +132,9 @@ class World:
         def transmit(requests, execute):
             from leaselib import StoreError
 
+            if is_reachable() and self.faults["rejection"]:
+                time.sleep(rng.uniform(0, latency_s))
+                return [StoreError("The store rejected the password.") for _ in requests]
             is_held = is_hit_by("hold")
             if is_reachable() and (is_held or is_hit_by("duplicate")):
                 threading.Thread(target=deliver_late, args=(requests,)).start()

@@ -29,9 +29,19 @@ def make_reminder_plan(seed):
                 actions.append(Action(rng.choice(kinds), at_ms, job=job, during=moment, duration_ms=duration_ms))
     for kind in ("deploy", "deploy", "downtime", "repair", "repair", "repair"):
         actions.append(Action(kind, rng.randrange(DAY_MS), duration_ms=rng.choice(DOWNTIMES_MS)))
+    actions += _make_rejections(Random(f"rejections-{seed}"), actions)
     actions += _make_commands(Random(f"commands-{seed}"))
     program = Program("web", hosts=rng.choice((1, 2, 3)), workers=3, jobs={}, handlers={"remind": None})
     return Plan(seed, (program,), tuple(sorted(actions, key=lambda action: action.at_ms)))
+
+
+def _make_rejections(rng, actions):
+    """Return rejections by the store, which begin in a failing call, as it raises, or once its next try is stored."""
+    rejections = []
+    for reminder in rng.sample([action for action in actions if action.kind == "remind"], 3):
+        moment, duration_ms = rng.choice(("call 1", "failure", "next_try")), rng.choice(DOWNTIMES_MS[:-1])
+        rejections.append(Action("rejection", reminder.at_ms, job=reminder.job, during=moment, duration_ms=duration_ms))
+    return rejections
 
 
 def _make_commands(rng):

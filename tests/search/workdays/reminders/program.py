@@ -188,7 +188,7 @@ class Site:
         sleep_ms(action.duration_ms)
         self._world.faults[action.kind] -= 1
 
-    lose_responses = hold = duplicate = outage
+    rejection = lose_responses = hold = duplicate = outage
 
     def freeze_runner(self, action):
         KERNEL.freeze(self._runners[action.job], action.duration_ms / 1_000)
