@@ -36,7 +36,7 @@ def test_worker_logs_info_messages_if_the_program_has_not_configured_logging(mon
 def test_announcement_omits_hung_calls_and_counts_the_jobs_that_do_not_fit(capsys):
     attempts = [attempt("hung", hung=True), *(attempt(f"job-{number:02}") for number in range(MAX_ANNOUNCED_JOBS + 2))]
     scheduler = mock.Mock(**{"_internals.stop_timeout_ms": 25_000})
-    scheduler._internals.launcher.runtime.attempts.return_value = attempts
+    scheduler._internals.process_launcher.engines.return_value = [SimpleNamespace(attempts=lambda: attempts)]
     _announce_wait(scheduler)
     announcement = capsys.readouterr().err
     assert "for running jobs: job-00, " in announcement
