@@ -7,6 +7,7 @@ from enum import IntEnum, auto
 
 from leaselib._model.slots import read_schedule
 from leaselib._monitoring.display import is_being_cancelled, lease_state
+from leaselib._monitoring.rerun_advice import advice_for
 from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
 from leaselib.schedules import At
@@ -76,7 +77,7 @@ def _problem_of(job: JobView, now: datetime) -> Status | None:
     is_being_repaired = bool(job.queued_reruns or job.unfinished) and not job.needs_rerun
     if job.failed and not is_being_repaired and not job.removed:
         return Status.FAILED
-    if job.needs_rerun:
+    if advice_for(job, now) == "rerun":
         return Status.NEEDS_RERUN
 
     is_switched_off = job.finished or job.removed or job.paused

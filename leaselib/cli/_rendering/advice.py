@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from leaselib._model.run_requests import slots_being_rerun
 from leaselib._model.slots import is_waiting_one_off
 from leaselib._monitoring.display import describe_failed_slots
 from leaselib._monitoring.failed_slots import MissingSummary
 from leaselib._monitoring.remedies import advise_repair
+from leaselib._monitoring.rerun_advice import RerunAdvice
 from leaselib._monitoring.views import JobView
 from leaselib._operations.repair.job_plan import choose_rule
 from leaselib._operations.reviews import read_review
@@ -35,16 +36,18 @@ def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str 
 
 def print_failed_slots(
     failed_slots: Mapping[str, JobView | MissingSummary],
-    to_rerun: Collection[str],
+    advice: Mapping[str, RerunAdvice],
     stored_jobs: Sequence[str] = (),
     handler: str | None = None,
 ) -> None:
-    """Print a line for each job with failed slots, and what to do about the jobs `to_rerun` and the stored jobs."""
+    """Print a line for each job with failed slots, and the commands for the stored jobs and those to rerun."""
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:
-        print_text(f"Job {job}: {describe_failed_slots(failed_slots[job], needs_rerun=job in to_rerun)}.")
+        slots = describe_failed_slots(failed_slots[job], advice.get(job, "nothing-to-repair"))
+        print_text(f"Job {job}: {slots}.")
     if len(jobs) > MAX_NAMED_JOBS:
         print_text(f"Other jobs with failed slots: {len(jobs) - MAX_NAMED_JOBS:,}.")
+    to_rerun = [job for job in advice if advice[job] == "rerun"]
     if stored_jobs:
         print_text(advise_on_failed_slots(stored_jobs[0], handler=handler))
     elif to_rerun:

@@ -8,9 +8,9 @@ from datetime import datetime
 from enum import Enum, auto
 
 from leaselib._model.fleet import WorkerCount
-from leaselib._model.slots import has_slot_after, read_schedule
 from leaselib._model.views import Instance, Override, Run
 from leaselib._monitoring.display import (
+    LEFT_TO_NEXT_SUCCESS,
     age_s,
     describe_error,
     describe_failed_slots,
@@ -25,6 +25,7 @@ from leaselib._monitoring.display import (
     last_progress,
     pluralize,
 )
+from leaselib._monitoring.rerun_advice import advice_for, next_success_is_enough
 from leaselib._monitoring.status import has_hung_call
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
@@ -69,7 +70,7 @@ def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
     if job.last_error:
         lines[Condition.FAILED] = f"error: {job.last_error}"
     if has_earlier_failures(job):
-        lines[Condition.FAILED_SLOTS] = describe_failed_slots(job, needs_rerun=job.needs_rerun)
+        lines[Condition.FAILED_SLOTS] = describe_failed_slots(job, advice_for(job, now))
     if job.queued_reruns:
         lines[Condition.QUEUED] = f"{pluralize(job.queued_reruns, 'rerun')} queued"
     if job.overdue_since:
@@ -116,9 +117,8 @@ def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
         earlier = sum(lost.count for lost in job.lost[1:])
         more = f"; and {format_slot_count(earlier, 'earlier slot')}" if earlier else ""
         lines[Condition.LOST] = format_lost(job.lost[0], now) + more
-        schedule = read_schedule(job.schedule)
-        if job.covers_missed and (schedule is None or has_slot_after(schedule, now)):
-            lines[Condition.LOST] += "; the next success does this work"
+        if next_success_is_enough(job, now):
+            lines[Condition.LOST] += f"; {LEFT_TO_NEXT_SUCCESS}"
     if skip := last_harmless_skip(job):
         lines[Condition.SKIPPED] = format_skip(skip, now)
     return lines

@@ -10,6 +10,7 @@ from leaselib._model.records import epoch_ms
 from leaselib._model.views import Run
 from leaselib._monitoring import remedies
 from leaselib._monitoring.display import (
+    LEFT_TO_NEXT_SUCCESS,
     NOTHING_TO_REPAIR,
     UNREAD_JOBS,
     current_runs,
@@ -19,6 +20,7 @@ from leaselib._monitoring.display import (
 )
 from leaselib._monitoring.hangs import instances_to_restart, jobs_with_hung_calls
 from leaselib._monitoring.listing import JobCount, JobFilter
+from leaselib._monitoring.rerun_advice import RerunAdvice
 from leaselib._monitoring.status import Status
 from leaselib._monitoring.summary import HandlerRow, JobGroup, SummaryRow, first_rows, summarize
 from leaselib._monitoring.timeouts import describe_timeouts
@@ -85,9 +87,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advice}"
     if snapshot.lost_slots.value:
         slots = snapshot.lost_slots.of("slot")
-        advice = f". At present, {NOTHING_TO_REPAIR}"
-        if snapshot.lost_slots_need_rerun:
-            advice = f", then use {suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
+        advice = _format_lost_slots_advice(snapshot.lost_slots_advice)
         fields["lost"] = f"{slots} that nobody ran; see {suggest_command('status --lost')}{advice}"
     if snapshot.survey is None and ("failed" in fields or "lost" in fields):  # The table may show only some jobs.
         fields["note"] = "Unless it names a job, a command above acts on all jobs of all handlers, listed or not."
@@ -97,6 +97,15 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     for label, value in fields.items():
         lines.extend(wrap(label.ljust(LABEL_WIDTH) + value, LABEL_WIDTH))
     return [*lines, ""]
+
+
+def _format_lost_slots_advice(advice: RerunAdvice | None) -> str:
+    """Return the end of the line about lost slots."""
+    if advice == "rerun":
+        return f", then use {suggest_command('rerun --missing')} or {suggest_command('dismiss --all')}"
+    if advice == "next-success":
+        return f". With covers_missed, {LEFT_TO_NEXT_SUCCESS}"
+    return f". At present, {NOTHING_TO_REPAIR}" if advice else ""
 
 
 def _format_job_counts(snapshot: Snapshot, fleet: Fleet) -> str:

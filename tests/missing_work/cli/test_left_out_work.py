@@ -50,12 +50,13 @@ def cancel(shop):
 
 
 def asks_for_rerun(shop):
-    """Return whether the views ask for a rerun, and check that they all agree with the plan."""
-    has_calls = any(row["calls"] for row in shop.repair_as_json("--dry-run")["plan"])
+    """Return whether the plan has calls, and check that the views ask for them unless the next success is enough."""
+    rules = {row["rule"] for row in shop.repair_as_json("--dry-run")["plan"] if row["calls"]}
+    has_calls, is_advised = bool(rules), bool(rules - {"covers-missed"})
     for command in ("status", "failures"):
         text = shop.command(command)
-        assert has_calls or not any(words in text for words in ("--missing", "need a rerun", "needs a rerun"))
-    assert (shop.view.needs_rerun, "--missing" in shop.command("status")) == (has_calls, has_calls)
+        assert is_advised or not any(words in text for words in ("--missing", "need a rerun", "needs a rerun"))
+    assert (shop.view.needs_rerun, "--missing" in shop.command("status")) == (has_calls, is_advised)
     return has_calls
 
 

@@ -167,6 +167,6 @@ def test_status_suggests_a_repair_if_it_has_not_read_every_job_with_lost_slots(c
         lose_three_slots(db, job)
     monkeypatch.setattr("leaselib._monitoring.listing.SAMPLE_LIMIT", 1)
     monkeypatch.setattr(
-        "leaselib.cli._store.names_needing_rerun", lambda listing, jobs: []
+        "leaselib._monitoring.rerun_advice.names_needing_rerun", lambda listing, jobs: []
     )  # Those that it read need none.
     assert "--missing" in cli("status", db.url).row("lost")

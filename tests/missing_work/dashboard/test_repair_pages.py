@@ -203,8 +203,8 @@ def stop_form(page):
     return {name: html.unescape(value) for name, value in re.findall(r'name="(\w+)" value="([^"]*)"', form)}
 
 
-def repair_all(app):
-    form = fetch(app).findall('class="plan-button.*?</form>')[0]
+def repair_all(app, page="/"):
+    form = fetch(app, page).findall('class="plan-button.*?</form>')[0]
     plan = fetch(app, "/act", hidden_fields(form, "rerun_all_missing"))
     fields = dict(plan.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">'))
     return "/" + fetch(app, "/act", fields).headers["Location"]
@@ -443,7 +443,7 @@ def test_job_whose_scheduled_run_has_done_the_work_is_done_even_during_its_next_
         if len(calls) == 1:
             raise OSError
         if len(calls) == 2:
-            seen["url"] = repair_all(app)
+            seen["url"] = repair_all(app, "/failures")
         seen[len(calls)] = fetch(app, seen["url"])
 
     with Simulation(scheduler, at=START + HOUR / 3, raise_errors=False) as simulation:

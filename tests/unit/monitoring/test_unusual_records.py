@@ -13,12 +13,13 @@ from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib._monitoring import conditions, handlers, listing, review_cache
 from leaselib._monitoring.definitions import define
 from leaselib._monitoring.display import format_failed_count, last_progress
-from leaselib._monitoring.failed_slots import MissingSummary, find_failed_slots, read_names_needing_rerun
+from leaselib._monitoring.failed_slots import MissingSummary, find_failed_slots
 from leaselib._monitoring.failures import UNKNOWN, JobFailure, read_failure
 from leaselib._monitoring.history import read_history, runs_at
 from leaselib._monitoring.listing import JobCount, JobListing
 from leaselib._monitoring.overview import run_histories
 from leaselib._monitoring.repair_report import plan_rows
+from leaselib._monitoring.rerun_advice import read_names_to_rerun
 from leaselib._operations.repair.job_plan import JobPlan
 from leaselib._operations.repair.plan import RepairPlan
 from leaselib._operations.selection import Selection
@@ -84,12 +85,12 @@ def test_failed_slots_of_a_job_that_a_deploy_has_dropped_are_not_shown(scripted)
     scripted.register("job")
     _, slot, _ = scripted.run("job", "failed")
     assert find_failed_slots(listing_of(scripted)) == {"job": MissingSummary((slot,), needs_rerun=True)}
-    assert read_names_needing_rerun(listing_of(scripted), ["job"]) == {"job"}
+    assert read_names_to_rerun(listing_of(scripted), ["job"]) == {"job"}
     scripted.set_time(0, 10)
     scripted.stop("a")
     scripted.start("b", group="v2", related_groups=("v1",))
     assert find_failed_slots(listing_of(scripted)) == {}
-    assert read_names_needing_rerun(listing_of(scripted), ["job"]) == set()
+    assert read_names_to_rerun(listing_of(scripted), ["job"]) == set()
 
 
 @pytest.mark.parametrize(("failures", "at_ms"), [(None, M), ([2 * M], 2 * M)])

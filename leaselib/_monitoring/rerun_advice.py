@@ -1,0 +1,86 @@
+"""Decide whether the commands and the dashboard advise a rerun of a job's missing work.
+
+`JobView.needs_rerun` says only that a repair would make a call. If the job has `covers_missed` and will run again, its
+next success does the same work. An operator can then still start a repair, but is not asked to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Literal
+
+from leaselib._model.missing import kinds
+from leaselib._model.slots import has_slot_after, read_schedule
+from leaselib._monitoring import conditions
+from leaselib._monitoring.definitions import DefinedJob
+from leaselib._monitoring.failed_slots import names_needing_rerun
+from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.views import JobView
+from leaselib._util.clock import from_ms
+from leaselib.schedules import Schedule
+
+RerunAdvice = Literal["rerun", "next-success", "nothing-to-repair"]
+"""Whether to rerun the work or to leave it to the job's next success, unless a repair would make no call anyway."""
+
+
+def advice_for(job: JobView, now: datetime) -> RerunAdvice:
+    """Return the advice on a job's failed and lost slots."""
+    if not job.needs_rerun:
+        return "nothing-to-repair"
+    return "next-success" if next_success_is_enough(job, now) else "rerun"
+
+
+def advice_by_name(listing: JobListing, jobs: Iterable[DefinedJob]) -> dict[str, RerunAdvice]:
+    """Return what `advice_for` does, for jobs that have no view. Omit those for which a repair would make no call."""
+    by_name = {job.state.job: job for job in jobs}
+    return {
+        name: "next-success" if _next_success_is_enough(listing, by_name[name]) else "rerun"
+        for name in names_needing_rerun(listing, by_name.values())
+    }
+
+
+def read_names_to_rerun(listing: JobListing, names: Iterable[str]) -> set[str]:
+    """Read the named jobs from the store, and return the names of those for which a rerun is advised."""
+    return {name for name, advice in advice_by_name(listing, listing.read(names)).items() if advice == "rerun"}
+
+
+def advice_on_lost_slots(listing: JobListing) -> RerunAdvice | None:
+    """Return the advice on all lost slots. Return None if it is `next-success` for some, and none needs a rerun."""
+    lost = listing.sample("lost")
+    uncovered = [job for job in lost.jobs if not _next_success_is_enough(listing, job)]
+    # If the sample is capped, a job beyond it may need a rerun.
+    if lost.capped or any(names_needing_rerun(listing, uncovered)):
+        return "rerun"
+    if len(uncovered) == len(lost.jobs):
+        return "nothing-to-repair"
+    return None if uncovered else "next-success"
+
+
+def has_covers_missed(job: JobView) -> bool:
+    """Return whether a job in code has that option, or a stored job has it from its handler."""
+    if job.handler is not None and any(version.options.get("covers_missed") for version in job.versions):
+        return True
+    return job.covers_missed
+
+
+def next_success_is_enough(job: JobView, now: datetime) -> bool:
+    """Return whether a job will run again, and a success will then do all its missing work."""
+    if job.removed or not has_covers_missed(job):
+        return False
+    return job.next is not None or _runs_once_started(read_schedule(job.schedule), now, is_paused=bool(job.paused))
+
+
+def _next_success_is_enough(listing: JobListing, job: DefinedJob) -> bool:
+    """Return what `next_success_is_enough` does, for a job that has no view."""
+    now_ms = listing.now_ms
+    if job.dropped or kinds.of_job(job.state, listing.fleet) != "covers-missed":
+        return False
+    if conditions.next_slot_ms(job, now_ms) is not None:
+        return True
+    return _runs_once_started(job.schedule, from_ms(now_ms), is_paused=conditions.is_paused(job, now_ms))
+
+
+def _runs_once_started(schedule: Schedule | None, now: datetime, *, is_paused: bool) -> bool:
+    """Return whether a job without a next slot lacks only a running instance, which a rerun would need too."""
+    return not is_paused and schedule is not None and has_slot_after(schedule, now)
