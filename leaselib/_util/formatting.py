@@ -20,6 +20,11 @@ def escape(text: str) -> str:
     return "".join(char if is_displayable(char) else char.encode("unicode_escape").decode("ascii") for char in text)
 
 
+def escape_surrogates(text: str) -> str:
+    """Escape lone surrogates, which UTF-8 cannot encode. Python uses them for the invalid bytes of a file name."""
+    return text.encode(errors="backslashreplace").decode()
+
+
 def format_iso(instant: datetime) -> str:
     """Format a UTC time for programs: `2026-01-31T12:00:00.000Z`."""
     return instant.isoformat(timespec="milliseconds").replace("+00:00", "Z")

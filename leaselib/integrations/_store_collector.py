@@ -11,6 +11,7 @@ from prometheus_client.registry import Collector
 
 from leaselib import Store, StoreError
 from leaselib._util import clock, threads
+from leaselib._util.formatting import escape_surrogates
 from leaselib._util.logs import get_logger
 from leaselib.integrations._store_metrics import JOB_GAUGES, STORE_GAUGES, Sample, read_samples
 
@@ -123,6 +124,6 @@ def _metric_families(samples: Iterable[Sample]) -> list[GaugeMetricFamily]:
     for name, description in JOB_GAUGES.items():
         families[name] = GaugeMetricFamily(name, description, labels=["job_name"])
     for sample in samples:
-        labels = [] if sample.job is None else [sample.job]
+        labels = [] if sample.job is None else [escape_surrogates(sample.job)]
         families[sample.name].add_metric(labels, sample.value)
     return list(families.values())

@@ -15,6 +15,7 @@ import sentry_sdk
 from leaselib import Aborted, RunContext
 from leaselib._hosts.internals import best_effort
 from leaselib._model.registry import handler_name_of
+from leaselib._util.formatting import escape_surrogates
 from leaselib._util.observers import Observation, observer
 
 if TYPE_CHECKING:
@@ -38,14 +39,23 @@ def scope(ctx: RunContext) -> Observation:
     with sentry_sdk.isolation_scope() as attempt_scope:
         attempt_scope.set_transaction_name(handler_name_of(ctx._handle.record) or ctx.job, source="task")
         attempt_scope.set_tag("leaselib.job", ctx.job)
+        runner = escape_surrogates(ctx.runner)
         attempt_scope.set_context(
-            "leaselib",
-            {"slot": ctx.slot.isoformat(), "attempt": ctx.attempt, "reason": ctx.reason, "runner": ctx.runner},
+            "leaselib", {"slot": ctx.slot.isoformat(), "attempt": ctx.attempt, "reason": ctx.reason, "runner": runner}
         )
         error = yield
         if error is not None and not isinstance(error, Aborted):
+            attempt_scope.add_event_processor(_escape_exceptions)
             sentry_sdk.capture_exception(error)
             vars(error)[_CAPTURED] = True
+
+
+def _escape_exceptions(event: Event, _hint: Hint) -> Event:
+    """Escape the lone surrogates in the exceptions' messages and paths, because Sentry would reject the event."""
+    for exception in event.get("exception", {}).get("values", ()):
+        for fields in (exception, *(exception.get("stacktrace") or {}).get("frames", ())):
+            fields.update({name: escape_surrogates(text) for name, text in fields.items() if isinstance(text, str)})
+    return event
 
 
 def _drop_logged_copy(event: Event, hint: Hint) -> Event | None:

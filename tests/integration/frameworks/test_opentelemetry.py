@@ -1,6 +1,7 @@
 """The spans that real runs export through the OpenTelemetry SDK."""
 
 import contextlib
+import socket
 import sys
 import threading
 
@@ -14,6 +15,7 @@ from leaselib import At, Scheduler
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import Simulation
 from tests.support.runtime import RARELY, run_once
+from tests.support.undecodable import ESCAPED_NAME, FAILING_HANDLERS, NAME
 from tests.support.waiting import until
 
 
@@ -198,3 +200,30 @@ def test_handlers_own_exception_during_a_stop_is_recorded(exporter, is_final, ou
     (attempt,) = wait_for_spans(exporter, 1)
     assert attempt.attributes["leaselib.outcome"] == outcome
     assert attempt.attributes["error.type"].endswith("StockError")
+
+
+@pytest.mark.parametrize("handler", FAILING_HANDLERS)
+def test_every_text_of_a_span_is_valid_utf8(exporter, monkeypatch, handler):
+    monkeypatch.setattr(socket, "gethostname", lambda: NAME)
+    scheduler = Scheduler("memory://", around=span, catch_up=0)
+    scheduler.add(handler, RARELY, name="load")
+    with scheduler:
+        scheduler.run_now("load")
+        (attempt,) = wait_for_spans(exporter, 1)
+    (event,) = attempt.events
+    for value in (attempt.status.description, *attempt.attributes.values(), *event.attributes.values()):
+        assert NAME not in str(value)
+    assert ESCAPED_NAME in event.attributes["exception.stacktrace"]
+    assert attempt.attributes["leaselib.runner"].startswith(ESCAPED_NAME)
+
+
+def test_long_error_is_escaped_but_otherwise_complete(exporter):
+    text = "\xe9t\xe9\n" * 5_000
+
+    def load():
+        raise ValueError(text + NAME)
+
+    run_once(load, around=span)
+    (attempt,) = exporter.get_finished_spans()
+    assert attempt.status.description == f"ValueError: {text}{ESCAPED_NAME}"
+    assert attempt.events[0].attributes["exception.message"] == text + ESCAPED_NAME

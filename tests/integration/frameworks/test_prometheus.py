@@ -36,6 +36,7 @@ from tests.support.instance_info import register_instance
 from tests.support.job_records import START, Records
 from tests.support.ports import free_port
 from tests.support.programs import require_program
+from tests.support.undecodable import ESCAPED_NAME, NAME
 from tests.support.waiting import until
 from tests.support.web import Project
 
@@ -581,3 +582,9 @@ def test_job_with_a_custom_schedule_has_no_deadline():
     metrics = scrape_store(records.store)
     assert metrics["leaselib_job_overdue tides"] == 0
     assert f"{DEADLINE} tides" not in metrics
+
+
+def test_stored_name_with_a_lone_surrogate_does_not_fail_the_scrape():
+    records = Records()
+    records.start("api-1", handlers=(NAME,))  # leaselib refuses such a name, so only other writers can store it.
+    assert scrape_store(records.store)[f"leaselib_handler_instances {ESCAPED_NAME}"] == 1

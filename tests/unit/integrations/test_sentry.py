@@ -1,6 +1,8 @@
 """What does not reach Sentry, and which log records still do."""
 
+import json
 import logging
+import socket
 
 import pytest
 import sentry_sdk
@@ -9,6 +11,8 @@ from leaselib import Scheduler
 from leaselib.integrations import sentry
 from leaselib.testing import Simulation
 from tests.support.runtime import RARELY
+from tests.support.undecodable import ESCAPED_NAME, FAILING_HANDLERS, NAME
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -42,3 +46,20 @@ def test_only_our_own_record_of_a_captured_exception_is_dropped(captured, logger
     error = {"captured": captured[0], "other": KeyError(), "none": None}[exception]
     record = logging.makeLogRecord({"name": logger, "exc_info": error and (type(error), error, None)})
     assert (sentry._drop_logged_copy({}, {"log_record": record}) is None) is is_dropped
+
+
+@pytest.mark.parametrize("handler", FAILING_HANDLERS)
+def test_event_has_no_lone_surrogate(monkeypatch, handler):
+    events = []
+    client = sentry_sdk.Client(
+        before_send=lambda event, _hint: events.append(event), default_integrations=False, server_name="web"
+    )
+    monkeypatch.setattr(sentry_sdk.get_global_scope(), "client", client)
+    monkeypatch.setattr(socket, "gethostname", lambda: NAME)
+    scheduler = Scheduler("memory://", around=sentry.scope, catch_up=0)
+    scheduler.add(handler, RARELY, name="load")
+    with scheduler:
+        scheduler.run_now("load")
+        (event,) = until(lambda: events, "the event")
+    assert NAME not in json.dumps(event, ensure_ascii=False, default=str)
+    assert json.dumps(ESCAPED_NAME).strip('"') in json.dumps(event["exception"])
