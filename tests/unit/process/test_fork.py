@@ -1,6 +1,7 @@
 """What a process does after a fork: as the parent, and as a child whose own code has ended."""
 
 import os
+import signal
 import threading
 from unittest import mock
 
@@ -58,3 +59,41 @@ def test_server_leaves_jobs_to_its_workers_and_celery_gets_a_warning(
     assert role.is_master() is role.has_forked_workers() is is_master
     assert scheduler._internals.process_launcher.leave_jobs_to_workers.called is is_master
     assert ("also forks child processes" in caplog.text) is warns
+
+
+@pytest.fixture
+def resets(fake_host, monkeypatch):
+    """The mock that is called whenever a scheduler is reset for a child."""
+    monkeypatch.setattr(fork, "_reset_pid", None, raising=False)
+    monkeypatch.setattr(fork, "_forking_thread", threading.local())
+    monkeypatch.setattr(role, "_forked_by_handler", False)
+    monkeypatch.setattr(registry, "stores", [])
+    scheduler = mock.Mock()
+    monkeypatch.setattr(registry, "schedulers", [scheduler])
+    return scheduler._internals.process_launcher.after_fork
+
+
+@pytest.mark.parametrize("runs_pythons_hook", [False, True])
+def test_each_uwsgi_worker_is_reset_once(resets, monkeypatch, runs_pythons_hook):
+    for count, pid in enumerate((-1, -2), start=1):
+        with monkeypatch.context() as patch:
+            patch.setattr(fork, "os", mock.Mock(**{"getpid.return_value": pid}))
+            if runs_pythons_hook:
+                fork._initialize_child()
+            fork._initialize_uwsgi_worker()
+        assert resets.call_count == count
+
+
+@pytest.mark.parametrize("hook", [fork._initialize_child, fork._continue_parent])
+@pytest.mark.parametrize("has_forked_before", [False, True])
+def test_hook_after_an_unannounced_fork_restores_nothing(resets, monkeypatch, hook, has_forked_before):
+    set_mask = mock.Mock()
+    monkeypatch.setattr(signal, "pthread_sigmask", set_mask)
+    monkeypatch.setattr(role, "is_called_by_handler", lambda: True)
+    if has_forked_before:
+        fork._before_fork()
+        fork._continue_parent()
+        set_mask.reset_mock()
+    hook()
+    assert not set_mask.called
+    assert not role.is_handler_child()
