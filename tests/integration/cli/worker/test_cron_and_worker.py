@@ -58,6 +58,12 @@ def test_check_hides_a_password_in_the_form_of_redis_cli(cli, scheme):
     )
 
 
+def test_check_hides_a_password_in_a_query_or_with_leading_digits(cli):
+    command = "copy 'postgresql://db:5432/shop?password={}&user=app' redis://:{}@cache --all"
+    Path("crontab").write_text("@daily " + command.format("ab%40cd", "12/secret"))
+    assert f"Command: {command.format('***', '***')}\n" in cli("cron", "crontab", "--check", "--tz=UTC").out
+
+
 def test_check_shows_the_input_and_runs_at_the_start(cli):
     options = ["run_on_start=yes", "catch_up=400d", "catch_up=0"]
     Path("crontab").write_text("".join(f"# leaselib: {each}\n@yearly cat%{each}%end\n" for each in options))
