@@ -17,7 +17,7 @@ from leaselib import At, Scheduler
 from leaselib.testing import Simulation
 from tests.docs import pages
 from tests.support.example_projects import DjangoExample, FlaskExample
-from tests.support.ports import free_port
+from tests.support.mail import smtp_server
 from tests.support.tiers import release_except
 from tests.support.waiting import until
 from tests.support.web import responds
@@ -126,11 +126,13 @@ class Mailbox:
 
     def __init__(self):
         self.alerts, self.work = [], []
+        self.missing_headers = set()
         self.refuses = False
         self.holding, self.released = threading.Event(), threading.Event()
 
     async def handle_DATA(self, _server, _session, envelope):
         message = email.message_from_bytes(envelope.content)
+        self.missing_headers.update(name for name in ("From", "Date", "Message-ID") if not message[name])
         subject, body = message["Subject"], message.get_payload(decode=True).decode().strip()
         if not subject.startswith(("Reminder", "Report")):
             self.alerts.append((subject, body))
@@ -145,13 +147,9 @@ class Mailbox:
 
 @pytest.fixture
 def mailbox(example):
-    from aiosmtpd.controller import Controller
-
-    server = Controller(Mailbox(), hostname="127.0.0.1", port=free_port(), server_hostname="localhost")
-    server.start()
-    example.environment.update(SMTP_HOST="127.0.0.1", SMTP_PORT=str(server.port))
-    yield server.handler
-    server.stop()
+    with smtp_server(Mailbox()) as server:
+        example.environment.update(SMTP_HOST=server.hostname, SMTP_PORT=str(server.port))
+        yield server.handler
 
 
 @pytest.mark.timeout(400)
@@ -206,6 +204,7 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
 
     report = f"Report for {report_slot.date() - timedelta(days=1)}"
     assert Counter(mailbox.work) == Counter([report, *example.reminders.values()])
+    assert mailbox.missing_headers == set()
     assert {len(statuses(job)) for job in failing} == {6}
     assert example.started_pids() == {old_worker.pid, new_worker.pid}
     assert sorted(subject for subject, _ in mailbox.alerts) == [
