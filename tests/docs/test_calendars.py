@@ -34,6 +34,27 @@ def test_error_for_a_bad_week_suggests_an_interval_instead_of_a_step():
     assert days_between_next_slots(Every(weeks=2)) == 14
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "warns"),
+    [
+        ("0 23 * * *", "0 5 * * *", False),
+        ("0 23 * * *", "1 5 * * *", True),
+        ("0 5 * * *", "0 23 * * *", False),
+        ("1 5 * * *", "0 23 * * *", True),
+        ("0 23 * * sun", "0 5 * * mon", False),
+        ("0 23 * * sun", "1 5 * * mon", True),
+    ],
+)
+def test_move_across_midnight_gets_no_warning_up_to_six_hours(caplog, old, new, warns):
+    scheduler = Scheduler("memory://")
+    scheduler.add(lambda: None, Cron(old), name="report")
+    with Simulation(scheduler, at=datetime(2026, 2, 1, 12, tzinfo=timezone.utc)) as simulation:  # A Sunday.
+        simulation.advance(days=1)
+        simulation.store.reschedule("report", Cron(new))
+    assert ("The new schedule" in caplog.text) == warns
+    assert "moves across midnight by up to six hours" in pages.read("rare-cases.md")
+
+
 def test_monthly_job_that_moves_within_one_night_keeps_its_runs_despite_the_warning(caplog):
     days = []
     scheduler = Scheduler("memory://")
