@@ -200,8 +200,9 @@ class ClusterDatabase:
 class ExportFile(Backup):
     """A backup that is made with leaselib's commands, instead of the database's own."""
 
-    def __init__(self, url):
+    def __init__(self, url, copy_url="sqlite:///copy.db"):
         self.url = url
+        self.copy_url = copy_url
 
     @property
     def file(self):
@@ -212,11 +213,11 @@ class ExportFile(Backup):
         return run_shell(command.replace("URL", shlex.quote(self.url)))
 
     def _import(self, command):
-        assert run_command(command, **{"URL": self.url, "backup.jsonl": str(self.file)}) == 0
+        assert run_command(command, URL=self.url, BACKUP_URL=self.copy_url, **{"backup.jsonl": str(self.file)}) == 0
 
     def restore(self):
         self._import(*restore_commands("Any, as an export file"))
 
     def load_copy(self):
         self._import(*copy_commands("Export file of any store"))
-        return "sqlite:///copy.db"
+        return self.copy_url

@@ -18,6 +18,25 @@ from tests.system.backups.manual import (
 # A link to a section of the page, and the rest of its sentence up to the next link, which names the URLs to act on.
 LINK = re.compile(r"\]\((?:backups\.md)?#([\w-]+)\)([^.\[]*)")
 PREFERRING = "Preferring the backup's state of a job"
+CHECKING = "Checking the slots since the backup"
+
+
+def procedure_for(condition):
+    _, procedure = table_row("Choosing a procedure", condition)
+    (heading,) = linked_headings(procedure)
+    return heading
+
+
+def follow_together(operators, heading, page=PAGE):
+    """Have every operator perform each instruction before any of them goes on."""
+    steps = steps_of(heading, page)
+    assert steps, f"{heading!r} has no steps."
+    for step in steps:
+        for part in re.split(r"\n +- ", step):
+            instruction = " ".join(part.split())
+            for operator in operators:
+                if operator.applies(instruction):
+                    operator.perform(instruction)
 
 
 class Operator:
@@ -28,23 +47,18 @@ class Operator:
 
     def __init__(self, **urls):
         self.urls = urls
+        self.files = {}  # The operator's own names for the manual's files.
         self.started_url = None
         self.preferred_jobs = []
 
     def follow(self, heading, page=PAGE):
-        steps = steps_of(heading, page)
-        assert steps, f"{heading!r} has no steps."
-        for step in steps:
-            for part in re.split(r"\n +- ", step):
-                instruction = " ".join(part.split())
-                if self._applies(instruction):
-                    self.perform(instruction)
+        follow_together([self], heading, page)
 
     def conditions(self):
         """Return whether each conditional instruction applies, by its first words."""
         return {}
 
-    def _applies(self, instruction):
+    def applies(self, instruction):
         if not instruction.startswith(("If ", "To go ")):
             return True
         (applies,) = (applies for words, applies in self.conditions().items() if instruction.startswith(words))
@@ -52,11 +66,16 @@ class Operator:
 
     def perform(self, instruction):
         if instruction.startswith("Run `leaselib"):
-            run_span(instruction, "leaselib", **self.urls)
+            run_span(instruction, "leaselib", **self.urls, **self.files)
         if re.search(r"[Dd]elete (the job's|its) line", instruction):
-            self._delete_preferred_jobs(Path("current.jsonl"))
+            self._delete_preferred_jobs(Path(self.files.get("current.jsonl", "current.jsonl")))
         if "use `NEW_URL` wherever those steps say `URL`" in instruction:
             self.urls["URL"] = self.urls["NEW_URL"]
+            # The caller continues with the step after the one that has led here.
+            (caller,) = linked_headings(instruction)
+            next_step = int(re.search(r"step (\d+) of", instruction)[1])
+            assert PREFERRING in linked_headings(steps_of(caller)[next_step - 2])
+            return
         for anchor, rest in LINK.findall(instruction):
             self.perform_linked_step(heading_of(anchor), re.findall(r"`(\w*URL)`", rest))
 
@@ -68,7 +87,7 @@ class Operator:
         text, urls = section(heading), [self.urls[name] for name in names]
         if heading == "Copy the jobs":
             source, target = urls
-            run_blocks(text, import_codes=self.import_codes(), FROM_URL=source, TO_URL=target)
+            run_blocks(text, import_codes=self.import_codes(), FROM_URL=source, TO_URL=target, **self.files)
         elif heading in ("Freeze", "Resume", "Prevent catch-up"):
             (url,) = urls
             run_blocks(text, STORE=url)
@@ -81,7 +100,7 @@ class Operator:
             (self.started_url,) = urls
         else:
             # The tests stop their workers, and check the slots once a worker has run.
-            assert heading in ("Stop everything", "Checking the slots since the backup", "Returning to the old store")
+            assert heading in ("Stop everything", CHECKING, "Returning to the old store")
 
     def import_codes(self):
         """Return the exit codes that the import of "Copy the jobs" may have."""
@@ -107,9 +126,7 @@ class RestoreOperator(Operator):
         self.needs_deleted_jobs = False
 
     def restore_store_that(self, condition):
-        _, procedure = table_row("Choosing a procedure", condition)
-        (heading,) = linked_headings(procedure)
-        self.follow(heading)
+        self.follow(procedure_for(condition))
         # The site keeps running while deleted jobs are recovered.
         self.site.url = self.started_url or self.site.url
 
@@ -117,6 +134,7 @@ class RestoreOperator(Operator):
         return {
             "If you have restored your own tables": self.has_restored_tables,
             "If you need jobs that only the backup has": self.needs_deleted_jobs,
+            "If you have performed step 7": self.needs_deleted_jobs,
             "If instances have run since the store was emptied": bool(self.preferred_jobs),
             "If a job needs": bool(self.preferred_jobs),
             "If you restored the store": not self.has_export_file,

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command, run_span
+from tests.system.backups.manual import run_command, run_span, run_spans
 from tests.system.backups.procedures import RestoreOperator
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -99,7 +99,7 @@ class LiteralOperator(RestoreOperator):
         export = output_of(text, "leaselib export", url)
         for job, user_id in re.findall(r'"name": "(\w+:(\d+))"', export):
             if int(user_id) not in self.site.users:
-                run_span(text, "leaselib delete", STORE=url, JOB=job)
+                run_spans(text, "STORE JOB", STORE=url, JOB=job)
 
     def reconcile(self, step, url):
         if step.startswith("List the paused jobs"):
@@ -203,11 +203,7 @@ def test_reused_id_inherits_no_job_from_the_backup(site, database, backup, opera
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(
-    ("condition", "backup"),
-    [(EMPTIED_WITH_TABLES, "native"), (EMPTIED_WITH_TABLES, "export"), ("Is intact", "native")],
-    indirect=["backup"],
-)
+@pytest.mark.parametrize("condition", [EMPTIED_WITH_TABLES, "Is intact"])
 def test_reused_id_inherits_no_job_that_is_newer_than_the_backup(site, database, backup, operator, condition):
     site.sign_up({1: "Ann"})
     site.work()

@@ -1,0 +1,287 @@
+"""A restore of a database with two namespaces sends each mail once, from its own namespace, and to the right user."""
+
+import re
+import threading
+from contextlib import ExitStack, closing
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from leaselib import At, Scheduler, open_store
+from leaselib._monitoring.overview import overview
+from tests.docs import pages
+from tests.support.waiting import until
+from tests.system.backups.databases import ExportFile, PostgresDatabase, SQLiteDatabase, check
+from tests.system.backups.manual import PAGE, linked_headings, run_command, run_spans, section
+from tests.system.backups.procedures import CHECKING, RestoreOperator, follow_together, procedure_for
+from tests.system.backups.test_jobs_of_users import EMPTIED_WITH_TABLES, before_release, output_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.system]
+
+NAMESPACES = ("billing", "shop")
+
+
+def prose(heading):
+    return " ".join(section(heading).split())
+
+
+class Site:
+    """An application in one namespace. Its jobs are named like `shop:invoice:7`, where 7 is a user's ID."""
+
+    def __init__(self, database, namespace, stack):
+        self.namespace = namespace
+        self.url = f"{database.url}?namespace={namespace}"
+        self.users = {1: "Ann"}
+        self.sent = []
+        self.failing = set()
+        self.holds_runs = False
+        self.has_held_run = threading.Semaphore(0)
+        self._running = stack.enter_context(ExitStack())
+
+    def start(self, url):
+        self.worker = Scheduler(url, jitter=0, poll_interval=0.1, heartbeat=0.5)
+
+        @self.worker.handler
+        def send(ctx):
+            namespace, kind, user_id = ctx.job.split(":")
+            if kind in self.failing:
+                raise OSError
+            if self.holds_runs:
+                self.has_held_run.release()
+                ctx.sleep(60)
+            self.sent.append((namespace, kind, self.users[int(user_id)]))
+
+        self._running.callback(self.worker.store.close)
+        self._running.enter_context(self.worker)
+
+    def stop(self):
+        self._running.close()
+        self.holds_runs = False
+
+    def put(self, kind, user_id=1, hours=0, **options):
+        name = f"{self.namespace}:{kind}:{user_id}"
+        self.worker.put_job(name, "send", At(self.worker.store.now() + timedelta(hours=hours)), **options)
+        return name
+
+    def fail(self, kind):
+        self.failing = {kind}
+        name = self.put(kind)
+        until(lambda: self.worker.view(name).failed, "the mail to fail")
+        self.failing = set()
+        return name
+
+    def begin_run(self, kind, user_id):
+        """Start a run that lasts until the worker stops."""
+        self.holds_runs = True
+        self.put(kind, user_id)
+        assert self.has_held_run.acquire(timeout=30)
+
+    def send_everything(self):
+        """Make the waiting mails due, and wait for them and for every unfinished run, even of a deleted job."""
+        store = self.worker.store
+        for job in store.find_jobs(handler="send"):
+            if job.name.split(":")[1] in ("old", "new"):
+                store.reschedule(job.name, At(store.now()))
+        names = [f"{namespace}:running:{user_id}" for namespace in NAMESPACES for user_id in (1, 2)]
+        until(lambda: all(job.finished for job in store.find_jobs(handler="send")), "the mails")
+        until(lambda: not store.unfinished(names), "the runs that were handed over")
+
+
+class NamespaceExport(ExportFile):
+    """An export with a file name of its own, as "Making a backup" asks for."""
+
+    def __init__(self, site):
+        super().__init__(site.url, f"sqlite:///copy.db?namespace={site.namespace}")
+        self.namespace = site.namespace
+
+    @property
+    def file(self):
+        return Path(f"{self.namespace}.jsonl")
+
+    def back_up(self):
+        super().back_up()
+        super().file.rename(self.file)
+
+
+class NamespaceOperator(RestoreOperator):
+    """Performs the steps for one namespace, and separates it from the other one only where the manual says so."""
+
+    def __init__(self, site, database, backup, first=None):
+        super().__init__(site, database, backup)
+        self.first = first or self
+        rules = prose("Choosing a procedure")
+        self.urls["NEW_URL"] = f"{database.url}?namespace={site.namespace}-restored"
+        if "own URLs and `.jsonl` files" in rules:
+            self.files = {f"{name}.jsonl": f"{name}-{site.namespace}.jsonl" for name in ("current", "jobs")}
+        self.sets_aside = first is None or not re.search(r"set aside[^.]* only once", rules)
+
+    def perform(self, instruction):
+        if not self.sets_aside:
+            instruction = instruction.removeprefix("Set the damaged store aside")
+        super().perform(instruction)
+
+    def perform_linked_step(self, heading, names):
+        if heading == "Stop everything":
+            self.site.stop()
+        elif heading == "Start everything":
+            self.site.users[2] = "Cleo"
+            self.site.start(self.urls[names[0]])
+        elif heading == CHECKING:
+            self._rerun_invoice(self.urls[names[0]])
+        elif heading == "Load the backup" and not self.has_export_file:
+            if self is self.first:
+                self.copy_url = self.backup.load_copy()
+            self.urls["BACKUP_URL"] = f"{self.first.copy_url}?namespace={self.site.namespace}"
+        elif heading != "Commands for each store" or self.has_export_file or self is self.first:
+            super().perform_linked_step(heading, names)
+
+    def delete_orphans(self, text, url):
+        # The backup of the tables is older than Bob's row.
+        for job in re.findall(r'"name": "(\w+:\w+:2)"', output_of(text, "leaselib export", url)):
+            run_spans(text, "STORE JOB", STORE=url, JOB=job)
+
+    def _rerun_invoice(self, url):
+        job = f"{self.site.namespace}:invoice:1"
+        with closing(open_store(url)) as store:
+            (failed,) = store.runs(job)
+        assert run_command(f"leaselib rerun URL {job} {failed.slot.isoformat()} --wait 10", URL=url) == 0
+
+
+def prepare_operators(database, kind, stack):
+    """Run two sites, and back them up while each has a waiting mail and a failed invoice."""
+    operators = []
+    for namespace in NAMESPACES:
+        site = Site(database, namespace, stack)
+        site.start(site.url)
+        site.put("old", hours=1)
+        site.fail("invoice")
+        backup = NamespaceExport(site) if kind == "export" else database
+        operators.append(NamespaceOperator(site, database, backup, *operators[:1]))
+    for backup in {operator.backup for operator in operators}:
+        backup.back_up()
+    return operators
+
+
+def delete_jobs(site):
+    for job in list(site.worker.find_jobs(handler="send")):
+        site.worker.delete_job(job.name)
+
+
+def empty(database, operators):
+    for operator in operators:
+        operator.site.stop()
+    database.empty()
+    for operator in operators:
+        operator.site.start(operator.site.url)
+
+
+def check_mails(operators, *kinds):
+    for operator in operators:
+        operator.site.send_everything()
+        operator.site.stop()
+    sent = {operator.site.namespace: sorted(operator.site.sent) for operator in operators}
+    assert sent == {namespace: [(namespace, kind, "Ann") for kind in sorted(kinds)] for namespace in NAMESPACES}
+
+
+@pytest.mark.parametrize(
+    ("condition", "needs_deleted_jobs", "kind"),
+    [
+        ("Is intact", True, "native"),
+        before_release("Is intact", True, "export"),
+        before_release("Is intact", False, "native"),
+        before_release("Is intact", False, "export"),
+        before_release(EMPTIED_WITH_TABLES, False, "native"),
+        before_release(EMPTIED_WITH_TABLES, False, "export"),
+    ],
+)
+def test_restored_tables_with_runs_in_flight(database, stack, condition, needs_deleted_jobs, kind):
+    operators = prepare_operators(database, kind, stack)
+    if condition == EMPTIED_WITH_TABLES:
+        empty(database, operators)
+    for operator in operators:
+        operator.has_restored_tables = True
+        operator.needs_deleted_jobs = needs_deleted_jobs
+        site = operator.site
+        if needs_deleted_jobs:
+            delete_jobs(site)
+        site.users[2] = "Bob"
+        for user_id in site.users:
+            site.put("new", user_id, hours=1)
+            site.begin_run("running", user_id)
+
+    follow_together(operators, procedure_for(condition))
+
+    checks_slots = needs_deleted_jobs or condition == EMPTIED_WITH_TABLES
+    check_mails(operators, "old", "new", "running", *(["invoice"] if checks_slots else []))
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("kind", ["native", "export"])
+@pytest.mark.parametrize(
+    ("condition", "preferred_jobs"),
+    [("Is unreadable", []), ("Lacks some jobs", []), ("Was emptied", []), ("Was emptied", [r"\w+:invoice:1"])],
+)
+def test_lost_jobs_return_to_their_own_namespace(database, stack, condition, preferred_jobs, kind):
+    operators = prepare_operators(database, kind, stack)
+    if condition == "Was emptied":
+        empty(database, operators)
+    for operator in operators:
+        operator.preferred_jobs = preferred_jobs
+        delete_jobs(operator.site)
+        operator.site.put("new", hours=1)
+        if preferred_jobs:
+            operator.site.put("invoice", hours=1)
+        if condition == "Is unreadable":
+            operator.site.stop()
+    if condition == "Is unreadable":
+        database.damage()
+
+    follow_together(operators, procedure_for(condition))
+
+    check_mails(operators, "old", "invoice", *([] if condition == "Is unreadable" else ["new"]))
+
+
+@pytest.mark.parametrize("names_job", [False, before_release(True)])
+def test_dismissing_the_rest_covers_the_lost_and_failed_slots_of_the_checked_jobs(stack, names_job):
+    site = Site(SQLiteDatabase(stack), "shop", stack)
+    site.start(site.url)
+    failed = [site.fail(kind) for kind in ("recovered", "other")]
+    lost = [site.put(kind, 2, hours=-1, max_late=1) for kind in ("recovered", "other")]
+
+    def listed():
+        return [job.name for job in overview(site.worker.store, failed + lost) if job.failed_slots or job.lost]
+
+    until(lambda: listed() == failed + lost, "the slots to be listed")
+    text = prose(CHECKING)
+    if names_job:
+        assert "with its name after `STORE`" in text
+        for job in (failed[0], lost[0]):
+            run_spans(text.replace("STORE", "STORE JOB"), "leaselib dismiss", STORE=site.url, JOB=job)
+    else:
+        run_spans(text, "leaselib dismiss", STORE=site.url)
+
+    assert listed() == ([failed[1], lost[1]] if names_job else [])
+
+
+@pytest.mark.release
+def test_new_row_gets_an_unused_id_after_the_saved_rows_are_inserted(stack):
+    database = PostgresDatabase(stack)
+
+    def sql(statement):
+        return database.server.sql(statement, database="shop")
+
+    sql("CREATE TABLE users (id serial PRIMARY KEY, name text)")
+    sql("INSERT INTO users (name) VALUES ('Ann')")
+    check(database.run(["pg_dump --format=custom --file=backup.dump shop"]))
+    sql("INSERT INTO users (name) VALUES ('Bob')")
+    (restore,) = (span for span in pages.code_spans(pages.read(PAGE)) if "--clean" in span)
+    check(database.run([restore]))
+
+    for condition in ("Is intact", EMPTIED_WITH_TABLES):
+        assert "Insert the saved rows" in linked_headings(section(procedure_for(condition)))
+    assert "`setval()`" in section("Insert the saved rows")
+    sql("INSERT INTO users VALUES (2, 'Bob')")
+    sql("SELECT setval('users_id_seq', max(id)) FROM users")
+
+    assert sql("INSERT INTO users (name) VALUES ('Cleo') RETURNING id") == [(3,)]
