@@ -33,6 +33,10 @@ def stopped_by_handler(store=None, *, timeout=None, then=lambda: None, **options
             app.release.set()
 
 
+def wait_until_closed(app):
+    until(lambda: app.engine.has_stopped, "the engine to close after the handler")
+
+
 def in_thread(function):
     thread = threading.Thread(target=function, daemon=True)
     thread.start()
@@ -55,7 +59,25 @@ def test_instance_stops_after_the_outcome_of_the_caller(then, event):
         assert not app.engine.has_stopped
         app.release.set()
         assert app.scheduler.stop()
-        assert [event.name for event in app.events] == ["start", event, "stopped"]
+        assert [event.name for event in app.events] == ["start", "stopped", event]
+
+
+def test_pending_events_are_delivered_before_the_call_returns_because_the_handler_may_end_the_process():
+    def handler():
+        app.scheduler.stop()
+        seen_by_handler.extend(delivered)
+
+    def slow_listener(event):
+        until(lambda: app.engine.stopping, "the handler to call stop()")
+        delivered.append(event.name)
+
+    delivered, seen_by_handler = [], []
+    with started() as app:
+        for name in ("start", "stopped"):
+            app.scheduler.on(name, slow_listener)
+        app.run(handler)
+        wait_until_closed(app)
+        assert seen_by_handler == delivered == ["start", "stopped"]
 
 
 def test_lease_of_the_caller_is_still_renewed():
@@ -68,7 +90,7 @@ def test_lease_of_the_caller_is_still_renewed():
 def test_caller_gets_the_same_result_again():
     with stopped_by_handler(then=lambda: app.results.append(app.scheduler.stop())) as app:
         app.release.set()
-        app.wait("stopped")
+        wait_until_closed(app)
         assert app.results == [True, True]
 
 
@@ -81,8 +103,8 @@ def test_later_stop_waits_for_two_callers():
     with started(stop_timeout=2 * WAIT_S) as app:
         app.run(handler, "first")
         app.run(handler, "second")
-        app.wait("stopped")
-        assert [event.name for event in app.events] == ["start", "start", "success", "success", "stopped"]
+        wait_until_closed(app)
+        assert [event.name for event in app.events] == ["start", "start", "success", "stopped", "success"]
 
 
 @pytest.mark.parametrize("is_other_handler_stuck", [False, True])
@@ -92,8 +114,8 @@ def test_caller_that_returns_at_once_keeps_its_outcome_although_the_timeout_is_o
         if is_other_handler_stuck:
             app.run(lambda: release.wait(WAIT_S), "stuck")
         app.run(lambda: app.scheduler.stop(timeout=0))
-        app.wait("stopped")
-        assert [event.name for event in app.events if event.job != "stuck"] == ["start", "success", "stopped"]
+        wait_until_closed(app)
+        assert [event.name for event in app.events if event.job != "stuck"] == ["start", "stopped", "success"]
         release.set()
 
 
@@ -108,7 +130,7 @@ def test_wait_for_a_stuck_caller_ends(monkeypatch, caplog, limit):
             assert app.scheduler.stop(timeout=0) is False
         if limit == "second Ctrl-C":
             app.scheduler._internals.cancel_wait()
-        app.wait("stopped")
+        wait_until_closed(app)
         assert ("is hung" if limit == "max_runtime" else "still running after the stop timeout") in caplog.text
         assert app.scheduler.stop() is False
 
@@ -116,7 +138,7 @@ def test_wait_for_a_stuck_caller_ends(monkeypatch, caplog, limit):
 def test_outcome_that_the_store_does_not_confirm_is_reported(caplog):
     with stopped_by_handler(BlockingStore(Finish), timeout=0.01, settings={"flush_ms": 50, "join_ms": 0}) as app:
         app.release.set()
-        app.wait("stopped")
+        wait_until_closed(app)
         assert "finished work may be repeated" in caplog.text
 
 
