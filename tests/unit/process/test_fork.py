@@ -1,5 +1,6 @@
 """What a process does after a fork: as the parent, and as a child whose own code has ended."""
 
+import itertools
 import os
 import signal
 import threading
@@ -97,3 +98,24 @@ def test_hook_after_an_unannounced_fork_restores_nothing(resets, monkeypatch, ho
     hook()
     assert not set_mask.called
     assert not role.is_handler_child()
+
+
+@pytest.mark.parametrize("interrupted_call", [0, 1])
+def test_ctrl_c_before_a_fork_leaves_the_lock_free_and_the_signals_unblocked(resets, monkeypatch, interrupted_call):
+    set_mask, calls = signal.pthread_sigmask, itertools.count()
+    mask = set_mask(signal.SIG_BLOCK, ())
+
+    def set_mask_and_run_pending_handler(how, signals):
+        previous = set_mask(how, signals)
+        if next(calls) == interrupted_call:
+            raise KeyboardInterrupt
+        return previous
+
+    lock = threading.Lock()
+    monkeypatch.setattr(fork, "without_forks", lambda: lock)
+    monkeypatch.setattr(role, "is_called_by_handler", lambda: True)
+    monkeypatch.setattr(signal, "pthread_sigmask", set_mask_and_run_pending_handler)
+    with pytest.raises(KeyboardInterrupt):
+        fork._before_fork()
+    fork._continue_parent()
+    assert (set_mask(signal.SIG_SETMASK, mask), lock.locked()) == (mask, False)
