@@ -36,7 +36,8 @@ _BEFORE_VALUE = (
     rf"|{SECRET_PARAMETER_NAME}=(?!\d(?![^\s&'\"])))"  # A single digit, as in `use_token=1`, is a switch.
     r"""['"]?"""
 )
-_END_OF_VALUE = r"""\\?&[\w.-]+=|\\?['"]{1,2}(?!\S)"""  # The next parameter, or the closing quotes.
+_END_OF_VALUE = r"""\\?&[\w.-]+=|\\?['"]{1,2}(?![^\s;|&)>%])"""
+"""Matches the next parameter, or closing quotes before a space, an operator or the `%` that ends the command."""
 _PARAMETER_IN_URL = re.compile(rf"{_BEFORE_VALUE}(?P<secret>(?:(?!{_END_OF_VALUE}).)+)", re.IGNORECASE)
 _PARAMETER_IN_SCRIPT = re.compile(rf"{_BEFORE_VALUE}(?P<secret>(?:(?!{_END_OF_VALUE})\S)+)", re.IGNORECASE)
 _SCRIPT = re.compile(r"(?:(?!://)[^?\s])*\s")

@@ -23,6 +23,8 @@ QUOTED = (*PLAIN, "a;b|c>d", "a b", "a&b", "a(b)c")
         ('psql "$URL?password={}" -f a.sql', QUOTED),
         ("sh -c 'psql postgresql://db/shop?password={} -f a.sql' && echo 'done'", PLAIN),
         ("""sh -c "psql 'postgresql://db/shop?password={}' -f a.sql" """, PLAIN),
+        ("""sh -c 'curl "https://host/?token={}";cleanup now'""", ("s3cret", "a;b")),
+        ('curl "https://host/?token={}"%the input', ("s3cret", r"a\%40b")),
         ("echo $(curl https://host/?pwd={}) `curl https://host/?passwd={}`", PLAIN),
         ("migrate 'jdbc:sqlserver://db;user=app;password={}' up", QUOTED),
         ("curl 'https://host/?api_key={}&page=2&access-token={}' -o out", ("s3cret", "12", "1;a", "a b")),
