@@ -11,7 +11,7 @@ from leaselib._model.requests import GetRun
 from leaselib._model.views import Run
 from leaselib._monitoring.display import format_skip_reason, last_harmless_skip
 from leaselib._monitoring.gaps import CONTEXT_RUNS, Gap, GapKind, find_gaps
-from leaselib._monitoring.rerun_advice import has_covers_missed
+from leaselib._monitoring.rerun_advice import success_covers_missed
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
@@ -36,7 +36,7 @@ def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout:
     if isinstance(state, StoreError):
         raise state
     runs = store.runs(job.name, limit + CONTEXT_RUNS, timeout=timeout)  # Read last, so that no new run is a gap.
-    gaps = find_gaps(state, runs, to_ms(now), covers_missed=has_covers_missed(job))
+    gaps = find_gaps(state, runs, to_ms(now), covers_missed=success_covers_missed(job))
     skip = last_harmless_skip(job)
     if skip is not None and not _is_accounted_for(skip.slot, runs, gaps):  # As for a custom schedule.
         kind: GapKind = "overlap" if skip.reason == "overlap" else "skipped"

@@ -35,7 +35,7 @@ def advice_by_name(listing: JobListing, jobs: Iterable[DefinedJob]) -> dict[str,
     """Return what `advice_for` does, for jobs that have no view. Omit those for which a repair would make no call."""
     by_name = {job.state.job: job for job in jobs}
     return {
-        name: "next-success" if _next_success_is_enough(listing, by_name[name]) else "rerun"
+        name: "next-success" if _needs_only_next_success(listing, by_name[name]) else "rerun"
         for name in names_needing_rerun(listing, by_name.values())
     }
 
@@ -48,7 +48,7 @@ def read_names_to_rerun(listing: JobListing, names: Iterable[str]) -> set[str]:
 def advice_on_lost_slots(listing: JobListing) -> RerunAdvice | None:
     """Return the advice on all lost slots. Return None if it is `next-success` for some, and none needs a rerun."""
     lost = listing.sample("lost")
-    uncovered = [job for job in lost.jobs if not _next_success_is_enough(listing, job)]
+    uncovered = [job for job in lost.jobs if not _needs_only_next_success(listing, job)]
     # If the sample is capped, a job beyond it may need a rerun.
     if lost.capped or any(names_needing_rerun(listing, uncovered)):
         return "rerun"
@@ -57,7 +57,7 @@ def advice_on_lost_slots(listing: JobListing) -> RerunAdvice | None:
     return None if uncovered else "next-success"
 
 
-def has_covers_missed(job: JobView) -> bool:
+def success_covers_missed(job: JobView) -> bool:
     """Return whether a job in code has that option, or a stored job has it from its handler."""
     if job.handler is not None and any(version.options.get("covers_missed") for version in job.versions):
         return True
@@ -66,12 +66,12 @@ def has_covers_missed(job: JobView) -> bool:
 
 def next_success_is_enough(job: JobView, now: datetime) -> bool:
     """Return whether a job will run again, and a success will then do all its missing work."""
-    if job.removed or not has_covers_missed(job):
+    if job.removed or not success_covers_missed(job):
         return False
     return job.next is not None or _runs_once_started(read_schedule(job.schedule), now, is_paused=bool(job.paused))
 
 
-def _next_success_is_enough(listing: JobListing, job: DefinedJob) -> bool:
+def _needs_only_next_success(listing: JobListing, job: DefinedJob) -> bool:
     """Return what `next_success_is_enough` does, for a job that has no view."""
     now_ms = listing.now_ms
     if job.dropped or kinds.of_job(job.state, listing.fleet) != "covers-missed":
