@@ -28,7 +28,7 @@ class InstancePoll(RecurringRequest[T]):
 
     @property
     def _shard(self) -> ShardState:
-        return self._instance.host
+        return self._instance.poll_shard
 
     def next_delay_ms(self) -> int:
         return self._shard.jittered_ms(self._interval_ms)

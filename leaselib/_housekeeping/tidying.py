@@ -13,7 +13,7 @@ from leaselib._housekeeping.expiry import delete_expired_jobs
 from leaselib._housekeeping.scan import BATCH_SIZE, START, Scan, Walk
 from leaselib._model.decoding import skip_invalid
 from leaselib._model.entries import EntryKind, InstanceInfo, RunKey, short_digest
-from leaselib._model.fleet import Fleet, holders_of, is_registering
+from leaselib._model.fleet import Fleet, is_registering, registrants_of
 from leaselib._model.metadata import MetadataChanges, removal, request_change
 from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, hiding, newest_registration, registrations_of
@@ -91,7 +91,7 @@ def _digest_of_circumstances(fleet: Fleet, now_ms: int) -> str:
     as the age of a silent instance.
     """
     running = sorted(
-        (holders_of(one), one.report and one.report.related_groups, is_registering(one)) for one in fleet.running
+        (registrants_of(one), one.report and one.report.related_groups, is_registering(one)) for one in fleet.running
     )
     stopped_count = sum(instance.stopped for instance in fleet.instances)
     return short_digest(repr((running, stopped_count, now_ms // TIDY_INTERVAL_MS)))
@@ -100,7 +100,7 @@ def _digest_of_circumstances(fleet: Fleet, now_ms: int) -> str:
 def _tidy(scan: Scan, names: list[str]) -> None:
     updates: list[tuple[DefinedJob, MetadataChanges]] = []
     for job in scan.read(names, refresh_fleet=True):
-        if job.dropped or _has_lost_all_holders(job):
+        if job.dropped or _has_lost_all_registrants(job):
             changes = hiding(job.state.metadata, scan.now_ms)
         else:
             obsolete_keys = _obsolete_registrations(job, scan.fleet, scan.now_ms)
@@ -109,7 +109,7 @@ def _tidy(scan: Scan, names: list[str]) -> None:
     scan.update(updates)
 
 
-def _has_lost_all_holders(job: DefinedJob) -> bool:
+def _has_lost_all_registrants(job: DefinedJob) -> bool:
     """Return whether a job still counts as defined, although no registration in its record has a definition.
 
     This follows from the record alone. In contrast, `job.dropped` is judged by the instances that have or had the job,
@@ -127,11 +127,11 @@ def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[
     registrations = registrations_of(job.state.metadata)
     newest = newest_registration(registrations.values())
     obsolete_keys = []
-    for holder, registration in registrations.items():
+    for registrant, registration in registrations.items():
         if registration is newest:
             continue
-        if all(_is_gone(instance, cutoff_ms) for instance in fleet.with_holder(holder)):
-            obsolete_keys.append(REGISTRATION_KEY_PREFIX + holder)
+        if all(_is_gone(instance, cutoff_ms) for instance in fleet.with_registrant(registrant)):
+            obsolete_keys.append(REGISTRATION_KEY_PREFIX + registrant)
     return obsolete_keys
 
 

@@ -18,7 +18,7 @@ class DueJobs:
     def start_round(self, now_ms: int) -> None:
         """Look for due jobs. Those of a paused or hung handler stay due, for later or for other instances."""
         instance = self._instance
-        store_ms = instance.host.store_ms(now_ms)
+        store_ms = instance.poll_shard.store_ms(now_ms)
         hung = instance.hung_keys()
         self._retry_unloadable_jobs(now_ms)
         enqueued, instance.enqueued = instance.enqueued, {}
@@ -33,8 +33,8 @@ class DueJobs:
                 self._scans[handler] = DueScan(instance, handler)
             scan = self._scans[handler]
             # Not in a backlog, where it would wait anyway, and not if it could be on another shard than the pauses.
-            if handler in enqueued and not scan.has_more and not instance.host.is_sharded:
-                instance.host.jobs_to_prefetch.append(enqueued[handler])
+            if handler in enqueued and not scan.has_more and not instance.poll_shard.is_sharded:
+                instance.poll_shard.jobs_to_prefetch.append(enqueued[handler])
             scan.start_round(now_ms)
 
     def _retry_unloadable_jobs(self, now_ms: int) -> None:
@@ -43,19 +43,19 @@ class DueJobs:
         recovery_ms = max(shard.health.recovered_ms or 0 for shard in instance.shards)
         if recovery_ms != self._last_recovery_ms:
             self._last_recovery_ms = recovery_ms
-            instance.set_aside.clear()
-        instance.set_aside.prune(now_ms)
+            instance.load_backoffs.clear()
+        instance.load_backoffs.prune(now_ms)
 
     def scans_to_continue(self, now_ms: int) -> list[DueScan]:
         """Return the scans that should continue now. Jobs that are still being loaded will need threads first."""
         scans = [scan for scan in self._scans.values() if scan.has_more]
-        if not scans or self._instance.host.stopping or self._is_loading_jobs(now_ms):
+        if not scans or self._instance.poll_shard.stopping or self._is_loading_jobs(now_ms):
             return []
         return [scan for scan in scans if scan.needs_more(now_ms)]
 
     def _is_loading_jobs(self, now_ms: int) -> bool:
         """Return whether any job is about to be loaded. Those of a slow or failed shard must not hold up the others."""
-        if self._instance.unrouted:
+        if self._instance.awaiting_shard_lookup:
             return True
         for shard in self._instance.shards:
             has_jobs_to_load = shard.stale_jobs or shard.is_loading

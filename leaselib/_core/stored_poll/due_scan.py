@@ -88,7 +88,7 @@ class DueScan:
         return self._instance.dispatcher.count(self._handler, SlotClaim, now_ms)
 
     def _read_page(self, cursor: Cursor, room: int, limit: int, now_ms: int) -> None:
-        shard = self._instance.host
+        shard = self._instance.poll_shard
         self._in_progress = True
         until_ms = shard.store_ms(now_ms) + shard.timing.stored_lookahead_ms
         request = FindJobs("due", self._handler, cursor.min_ms, until_ms, cursor.offset, limit)
@@ -101,7 +101,7 @@ class DueScan:
         self._in_progress = False
         room_left = self._load_jobs(found.jobs, room, now_ms)
         is_last_page = len(found.jobs) != limit
-        if room_left is None or is_last_page or self._instance.host.stopping:
+        if room_left is None or is_last_page or self._instance.poll_shard.stopping:
             return
         following = cursor.after(found.jobs)
         if cursor == self._start and all(self._is_stuck(entry, now_ms) for entry in found.jobs):
@@ -111,7 +111,7 @@ class DueScan:
     def _load_jobs(self, entries: Iterable[IndexedJob], room: int, now_ms: int) -> int | None:
         """Load jobs while `room` more due ones may wait. Return what is left of it, or None if a job did not fit."""
         instance = self._instance
-        store_ms = instance.host.store_ms(now_ms)
+        store_ms = instance.poll_shard.store_ms(now_ms)
         loaded_count = sum(len(shard.stored_jobs) + len(shard.stale_jobs) for shard in instance.shards)
         for entry in entries:
             if self._is_stuck(entry, now_ms):
@@ -128,7 +128,7 @@ class DueScan:
                     room -= 1
             elif entry not in self._loaded:
                 self._loaded.add(entry)
-                instance.host.load_job(entry.job)
+                instance.poll_shard.load_job(entry.job)
                 loaded_count += 1
                 if is_due:
                     room -= 1
@@ -138,7 +138,7 @@ class DueScan:
     def _is_stuck(self, entry: IndexedJob, now_ms: int) -> bool:
         """Return whether a job cannot start for now, and has a retry planned."""
         instance = self._instance
-        if instance.set_aside.holds(entry.job, now_ms):
+        if instance.load_backoffs.holds(entry.job, now_ms):
             return True
         for shard in instance.shards:
             job = shard.jobs.get(entry.job)

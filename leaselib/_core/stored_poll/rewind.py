@@ -34,7 +34,7 @@ class StoredJobRewind:
         """Request the next page of the pass in progress."""
         if self._queries:
             query = self._queries[0]
-            self._instance.host.outbox.send(Query(query, partial(self._on_page, query), uses_entry_table=True))
+            self._instance.poll_shard.outbox.send(Query(query, partial(self._on_page, query), uses_entry_table=True))
 
     def _on_page(self, query: FindJobs, found: FoundJobs, now_ms: int) -> None:
         if self._queries[:1] != [query]:
@@ -43,7 +43,7 @@ class StoredJobRewind:
         new_jobs = [job for job in found.jobs if job not in self._loaded]
         self._loaded = found.jobs
         for _, name in new_jobs:
-            self._instance.host.load_job(name)
+            self._instance.poll_shard.load_job(name)
         if new_jobs:
             return
         if len(found.jobs) < PAGE_SIZE:

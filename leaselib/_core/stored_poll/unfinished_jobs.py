@@ -27,7 +27,7 @@ class RunningJobs:
         names = {name for _, name in found.jobs}
         for name in sorted(names - self._names):
             if self._instance.find_job(name) is None:
-                self._instance.host.load_job(name)
+                self._instance.poll_shard.load_job(name)
         self._names = names
         self.were_read = True
 
@@ -80,4 +80,4 @@ class AbandonedJobs:
                     continue  # The expired-lease scan covers jobs in code.
                 if any(claim.due_ms is None for claim in job.takeovers.values()):
                     continue  # A takeover is already waiting for a thread, or in flight.
-            self._instance.host.load_job(name)
+            self._instance.poll_shard.load_job(name)

@@ -129,7 +129,7 @@ def test_rescan_that_is_due_during_a_scan_follows_it(monkeypatch):
     a = world.instance()
     world.advance(100)
     for name in ("job0", "job1"):
-        a.coordinator.instance.set_aside.add(name, a.boot_ms)
+        a.coordinator.instance.load_backoffs.add(name, a.boot_ms)
     scan = due_scan.DueScan(a.coordinator.instance, "send")
     a.decide(scan.start_round)
     scan.start_round(a.boot_ms + due_scan.RESCAN_INTERVAL_MS)

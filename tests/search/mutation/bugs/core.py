@@ -209,7 +209,7 @@ def late_one_off_is_given_up(original, schedule, options, account, situation):
 
 @wrapper("_core.stored_poll.due_scan:DueScan._on_page", Workday("L18"))
 def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, limit, found, now_ms):
-    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.host.store_ms(now_ms))
+    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.poll_shard.store_ms(now_ms))
     original(scan, cursor, room, limit, found._replace(jobs=upcoming), now_ms)
 
 
