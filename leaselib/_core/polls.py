@@ -1,8 +1,7 @@
 """The base class of the periodic requests that an instance sends once, however many shards it has.
 
-A *shard* is a part of the store that can fail on its own, such as a Redis Cluster node. Most stores have only one. Each
-shard has its own queue of requests. A poll belongs to no shard, so it uses the queue of the *host*: the first shard
-that is working. The host can change between rounds, which is why `_shard` looks it up each time.
+Each shard has its own queue of requests. A poll belongs to no shard, so it uses the queue of `poll_shard`, the first
+shard that is working. That can change between rounds, which is why `_shard` looks it up each time.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. It therefore hides such
 a job and leaves everything that decides what runs, until the job has been gone for 30 days. See `registry.hiding`.
 
-A job in code has one registration per *holder*, which is either a group of instances that started with the same jobs,
-or a single instance that has added or removed the job since. See `_model.registry`.
+`_model.registry` defines the terms registration, registrant and group.
 """
 
 from __future__ import annotations
@@ -119,7 +118,7 @@ def _has_lost_all_registrants(job: DefinedJob) -> bool:
 
 
 def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[str]:
-    """Return the keys of dead holders. The newest definition stays, and all do while no instance has the job."""
+    """Return the keys of obsolete registrations. The newest stays, and all do while no instance has the job."""
     keys = [key for key in job.state.metadata if key.startswith(REGISTRATION_KEY_PREFIX)]
     if len(keys) == 1 or not job.running_instances:
         return []

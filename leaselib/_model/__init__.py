@@ -1,19 +1,7 @@
 """Stored records, store requests and the lease rules. This package performs no I/O.
 
-The code uses these terms besides those of the manual:
-
-- A job's *record* is what the store keeps for it apart from its runs. Most of it is the JSON object in `metadata`.
-- The *entry table* holds the texts that belong to no job's record. See `entries`.
-- An unfinished run is *live* until its lease expires or is released. It is then *dead*, and a claim either takes it
-  over or *closes* it, which ends it without another attempt.
-- A *lapse* is a period in which a lease had expired, after which the same attempt renewed or released it.
-- A slot is *settled* once it has a run or a recorded reason for having none. It is *lost* if nobody intended to skip
-  it. See `settling` and `missing`.
-- The *fleet* is all known instances. Each publishes a *report* about itself in the entry table. See `fleet`.
-- A job in code has one *registration* for each *holder*. That is a *group* of instances that started with the same
-  jobs, or one instance that has added or removed the job since. See `registry`.
-- *Trimming* deletes a job's oldest runs. The *watermark* is the highest slot that was ever trimmed or purged.
-- The *horizon* is the latest slot that may start now. See `rules.horizon_ms`.
+The glossary in `docs/architecture.md` lists the terms that this package shares with others, and the module that defines
+each.
 
 These types hold a job and its runs, here and in the layers above:
 

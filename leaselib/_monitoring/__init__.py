@@ -2,9 +2,10 @@
 
 Start with `overview`, which builds a `JobView` from a job's record and its instances.
 
-The code uses these terms besides those of `_model`:
+This package uses these terms besides those in the glossary of `docs/architecture.md`:
 
-- A *listing* filters, counts and pages through jobs by way of the store's indexes. See `listing`.
+- A *listing* is a `JobListing`, the object that filters, counts and pages through jobs by way of the store's indexes.
 - A *sample* is the first jobs that pass a filter. A sample or a count is *capped* if it has stopped at its limit.
-- A *survey* is the jobs that are read for `status` and the dashboard's first page. `summary` arranges them in rows.
+- A *survey* is the limited selection of jobs that is read for `status` and the dashboard's first page, so that neither
+  reads a large store in full. `survey` reads these jobs, and `summary` arranges them in rows.
 """

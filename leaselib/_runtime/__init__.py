@@ -2,6 +2,5 @@
 
 - The *core* is the package `_core`, which decides what to do and performs no I/O.
 - An *engine* is the core and the threads of one instance. The *engine lock* guards their state. See `thread_group`.
-- A *shard* is a part of the store that can fail independently. Most stores have only one.
 - The *boot clock* is this machine's monotonic clock, which timers and deadlines use. See `_util.clock`.
 """

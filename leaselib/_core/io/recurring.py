@@ -1,4 +1,7 @@
-"""The base class of requests that are sent periodically."""
+"""The base class of requests that are sent periodically.
+
+A *round* is one repetition of such a request, from `start_round` to `schedule_next`. It can take several round trips.
+"""
 
 from __future__ import annotations
 

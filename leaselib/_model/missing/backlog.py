@@ -1,4 +1,4 @@
-"""The *backlog* of a late run: the slots that were already due when it started.
+"""Find a late *run's backlog*: the job's later slots that were already due when the run started.
 
     slots       :10   :15   :20        :25
     run of :10  ...waits for a thread [=====]

@@ -1,8 +1,11 @@
 """The rules for a job's own record: trimming, outcomes, due times, metadata updates and deletion.
 
-A deleted run must never start again. The job therefore records the highest deleted slot (the trim watermark,
-`floor_ms`) and up to two ranges that contain all deleted slots. The ranges matter only when the store's clock has run
-ahead and been set back: the watermark is then in the future, and the slots outside the ranges may still start.
+*Trimming* deletes a job's oldest runs, to limit its history. The *watermark* is the highest slot whose run was ever
+trimmed or purged. Its stored name is `floor_ms`, or `floor` on Redis.
+
+A deleted run must never start again. The job's record therefore has the watermark, and up to two ranges that contain
+all deleted slots. The ranges matter only when the store's clock has run ahead and been set back: the watermark is then
+in the future, and the slots outside the ranges may still start.
 
 The ranges are stored as one flat, sorted list of their inclusive bounds. For example, `[100, 300, 9000, 9200]` stands
 for the slots from 100 to 300 and from 9000 to 9200. The gap between them has no deleted run, and the watermark is 9200.
