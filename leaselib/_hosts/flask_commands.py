@@ -1,4 +1,4 @@
-"""Recognize the `flask` command, and what it was asked to do."""
+"""Recognize the `flask` command, and what it was asked to do. Call these functions only once Flask is imported."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ def ignores_app_run() -> bool:
     """Return whether `app.run()` will return at once, because the `flask` command has loaded the application."""
     if os.environ.get("FLASK_RUN_FROM_CLI") == "true":
         return True
-    # That variable is undocumented. The usual case shows without it: a module calls `app.run()` when it is imported.
+    # That variable is undocumented, so also recognize the usual case directly: the `flask` command is importing a
+    # module that calls `app.run()` at its top level.
     return _script_info() is not None and importing_module() is not None
 
 

@@ -13,7 +13,8 @@ MAX_RECYCLING_DELAY_MS = 300_000
 class RequestLimit(int):
     """A number of requests that counts as reached only while no job would lose work.
 
-    All that uvicorn and gunicorn's workers share is the test `count >= limit`, which calls `limit.__le__`.
+    uvicorn and gunicorn's kinds of worker have no common hook for recycling, but they all test `count >= limit`. With
+    this subclass of `int` as the limit, Python evaluates that test by calling `limit.__le__`.
     """
 
     _has_work_to_lose: Callable[[], bool]
@@ -29,12 +30,14 @@ class RequestLimit(int):
             return False
         now_ms = clock.SYSTEM.boot_ms()
         if not self._has_work_to_lose():
-            self._deadline_ms = now_ms  # A worker may ask more than once for one request, so the answer is final.
+            # A worker may ask more than once for one request. Keep answering True, even if a job starts in between.
+            self._deadline_ms = now_ms
         elif self._deadline_ms is None:
             self._deadline_ms = now_ms + MAX_RECYCLING_DELAY_MS
         return now_ms >= self._deadline_ms
 
     def __add__(self, jitter: int) -> RequestLimit:
+        """Keep postponing after uvicorn has added its random jitter to the limit."""
         return RequestLimit(int(self) + jitter, self._has_work_to_lose)
 
     def __reduce__(self) -> tuple[type[int], tuple[int]]:

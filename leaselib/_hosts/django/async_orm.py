@@ -1,8 +1,10 @@
-"""Give each call its own thread for Django's async ORM, and close that thread's connections afterwards.
+"""Give each call of a handler or listener its own thread for Django's async ORM, and close its connections afterwards.
 
-Under `asyncio.run()`, `sync_to_async` otherwise uses one thread of the process, whose connection nobody ever closes.
-Only that fallback is replaced. A `ThreadSensitiveContext` around the call would override the call's own contexts, and
-turn off asgiref's check for deadlocks.
+The async ORM runs queries through asgiref's `sync_to_async`. Under `asyncio.run()`, that function falls back to one
+thread for the whole process, whose connection nobody ever closes. This module replaces only that fallback.
+
+Wrapping the call in asgiref's `ThreadSensitiveContext` is no alternative. It would override any such context that the
+handler enters itself, and turn off asgiref's check for deadlocks.
 """
 
 from __future__ import annotations
@@ -23,6 +25,8 @@ from leaselib._util.observers import Observation, observer
 
 @dataclass(slots=True)
 class _Call:
+    """One call of a handler or listener. Its executor is created by its first async query."""
+
     executor: Executor | None = None
     has_ended: bool = False
 
@@ -43,14 +47,14 @@ class _ExecutorPerCall:
         call = _current_call.get()
         if call is None or call.has_ended:
             return self._shared.submit(function, *arguments, **options)
-        expect_pools()
+        expect_pools()  # Python refuses new pool tasks at exit, so schedulers must stop before that.
         executor = call.executor = call.executor or ThreadPoolExecutor(max_workers=1)
         return executor.submit(function, *arguments, **options)
 
 
 @observer
 def own_thread_for_async_queries() -> Observation:
-    """Treat the block as one call. Its thread starts with its first query."""
+    """Run the block's async queries in a thread of their own, which starts with the first query."""
     module = sys.modules.get("asgiref.sync")
     if hasattr(module, "sync_to_async") and uses_django():  # Until it has that name, it is still being imported.
         _replace_shared_executor(module)
@@ -66,6 +70,7 @@ def own_thread_for_async_queries() -> Observation:
 
 @best_effort("asgiref", "close the connections of async queries, so a tenant can pass to later jobs")
 def _replace_shared_executor(module: Any) -> None:
+    """Install `_ExecutorPerCall`. Without it, a connection's state, such as the selected tenant, reaches later jobs."""
     bridge = module.SyncToAsync
     shared = bridge.single_thread_executor
     if isinstance(shared, _ExecutorPerCall):

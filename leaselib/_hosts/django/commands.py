@@ -1,4 +1,7 @@
-"""Recognize Django's management commands and tests."""
+"""Recognize what Django is doing in this process: running a management command, running tests, or serving requests.
+
+The answers decide whether jobs start, and whether the real store may be used.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,8 @@ from types import ModuleType
 from leaselib._hosts.stack import current_stack, function_of, loaded_module, thread_stack
 from leaselib.errors import ConfigurationError
 
-# Each step is recognized by a documented function too, in case Django renames the one that does the work.
+# The (module, function) pairs that show on a stack that Django is loading the project. Each internal function is
+# followed by its documented caller, which still matches if Django renames the internal one.
 PROJECT_LOADERS = {
     ("django.apps.registry", "populate"),  # Calls AppConfig.ready().
     ("django", "setup"),
@@ -28,7 +32,8 @@ def loading_django_command() -> str | None:
     if not (is_command and is_loading_project):
         return None
     command = "".join(sys.argv[1:2])
-    for runner in _COMMAND_RUNNERS.intersection(frames):  # A script can pass other arguments than its own.
+    # Prefer Django's own variable, because a script can call `execute_from_command_line` with any arguments.
+    for runner in _COMMAND_RUNNERS.intersection(frames):
         command = str(frames[runner].f_locals.get("subcommand", command))
     if command.startswith("run") or "serve" in command:
         return None
@@ -46,7 +51,8 @@ def is_django_test() -> bool:
         return True
     if sys.argv[1:2] == ["test"] and _is_management_command():
         return True
-    # Every test has the public `mail.outbox`. It is no proof, because the in-memory email backend also creates it.
+    # Django creates the public `mail.outbox` for every test, but the in-memory email backend creates it too. So if the
+    # outbox exists and the first check above cannot work, it is unknown whether a test is running.
     if hasattr(loaded_module("django.core.mail"), "outbox") and _has_unknown_test_state(utils):
         raise ConfigurationError(
             f"leaselib cannot detect tests in Django {sys.modules['django'].__version__}, which lacks "
@@ -60,6 +66,10 @@ def _is_management_command() -> bool:
 
 
 def _has_unknown_test_state(utils: ModuleType | None) -> bool:
+    """Return whether this version of Django records a running test somewhere other than in `_TestState.saved_data`.
+
+    That attribute exists only during tests, so look for its name in the code of the function that deletes it.
+    """
     code = getattr(getattr(utils, "teardown_test_environment", None), "__code__", None)
     return code is not None and not (hasattr(utils, "_TestState") and "saved_data" in code.co_names)
 

@@ -1,7 +1,10 @@
-"""Handle the items of adjacent `on_commit` callbacks together.
+"""Let the jobs that one transaction enqueues be stored in batches after its commit, instead of one by one.
 
-Each item keeps a callback of its own, so Django alone decides what a rollback discards. Django empties its list before
-it calls the callbacks, so each is linked to its predecessor when it is added. The list is only read.
+Each *item*, which is a job to store, gets an `on_commit` callback of its own, so Django alone decides what a rollback
+discards. After the commit, an item's callback also handles the adjacent items, whose callbacks then do nothing.
+
+Django empties its list of callbacks, `connection.run_on_commit`, before it calls them. So the items are linked into a
+chain while they are added. This module only reads Django's list.
 """
 
 from __future__ import annotations
@@ -13,12 +16,13 @@ from leaselib._hosts.internals import best_effort
 
 T = TypeVar("T")
 Handle = Callable[[list[T], int, Callable[[], int]], None]
-"""Takes adjacent items, the number of the transaction's items that precede them, and a function that counts those that
-certainly follow them. Counting walks the rest of the transaction, so it is meant for a failure."""
+"""Handles a batch. The arguments are the items, the number of the transaction's items before them, and a function that
+counts the later items that are known to be committed. That function walks the rest of the chain, so call it only to
+report that the batch has failed."""
 
 
 def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> None:
-    """Handle an item after the commit. Items with one `key` can share a call, unless a callback lies between them."""
+    """Handle an item after the commit. Items with one `key` can share a batch, unless a callback lies between them."""
     member = _Member(item, handle, key)
     connection.on_commit(member.after_commit)
     with best_effort("Django", "store the jobs of a transaction in batches"):
@@ -27,7 +31,9 @@ def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> No
 
 def _link(member: _Member[T], entries: list[Any]) -> None:
     """Number a new member, and link it to the previous one in Django's list."""
-    is_listed = False  # A test may have replaced `on_commit`.
+    # Walk backwards from the member's own entry, which is the last, to the previous member. The member has no entry if
+    # a test has replaced `on_commit`.
+    is_listed = False
     for distance, (savepoints, callback, *_) in enumerate(reversed(entries)):
         owner = getattr(callback, "__self__", None)
         if owner is member:
@@ -38,7 +44,8 @@ def _link(member: _Member[T], entries: list[Any]) -> None:
         elif isinstance(owner, _Member):
             member.position = owner.position + 1
             member.joins_previous = distance == 1 and owner.key is member.key
-            owner.next = member  # This also unlinks the members that have been rolled back.
+            # If `owner` had a successor, that one has been rolled back. Overwriting the link drops it from the chain.
+            owner.next = member
             return
 
 
@@ -75,11 +82,15 @@ class _Member(Generic[T]):
             member._is_done = True
 
     def _certainly_committed(self, *, only_adjacent: bool) -> list[_Member[T]]:
-        """Return the unhandled members from this one on. Django calls any others itself if they were committed."""
+        """Return this member and the later unhandled ones that no rollback to a savepoint can have discarded.
+
+        If an omitted member was committed after all, Django calls its callback later.
+        """
         chain = [self]
         while (following := chain[-1].next) and (following.joins_previous or not only_adjacent):
             chain.append(following)
-        # The whole chain was in Django's list when its last member was added, so only the savepoints that were open
-        # then can have discarded a part of it. Those around this member have not, because Django has called it.
+        # The whole chain was in Django's list when its last member was added. So only a savepoint that was open then
+        # can have discarded members since. The savepoints around `self` were not rolled back, because Django has
+        # called its callback. For example, if A is added, and then B in a nested `atomic()`, only B is in doubt.
         maybe_rolled_back = chain[-1].savepoints - self.savepoints - {None}
         return [member for member in chain if member.savepoints.isdisjoint(maybe_rolled_back) and not member._is_done]

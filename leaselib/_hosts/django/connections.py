@@ -1,7 +1,8 @@
-"""Closes the database and cache connections that handlers and listeners open through Django.
+"""Close the database and cache connections that handlers and listeners open through Django.
 
-Django keeps connections per thread, and relies on the thread's next request to expire them. A thread of ours may have
-no next call, so it keeps them only while it goes straight from one call to another.
+Django keeps connections per thread, and relies on the thread's next request to expire them. A thread of leaselib may
+stay idle instead, so it keeps its connections only while it goes straight from one *call* of a handler or listener to
+the next. `close_stale_django_connections` runs between two such calls, and `close_django_connections` after the last.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ def uses_django() -> bool:
 
 
 def watch_django_connections() -> None:
-    """Prepare this thread for a call, so that a reset can distinguish the call's changes from those of packages."""
+    """Before a call, begin to record the wrappers that packages add to new connections, so that `reset` keeps them."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is not None:
         watch_new_connections(connections)
@@ -44,14 +45,16 @@ def watch_django_connections() -> None:
 def close_stale_django_connections() -> None:
     """Prepare this thread's database connections for its next call, as Django does between requests.
 
-    A third-party backend can hold any state, such as a tenant, so its connection is also closed and reset.
+    A third-party backend can keep any state on its connection, such as the tenant whose schema is selected. So such a
+    connection is closed and reset even if it is not stale.
     """
     db: Any = sys.modules.get("django.db")
     with _logging_errors():
         if not hasattr(db, "close_old_connections") or not uses_django() or _is_thread_of_test():
             return
-        watch_django_connections()  # Before Django 4.1, the next step creates all connections.
-        with _logging_errors():  # A connection that cannot be closed must still lose its tenant.
+        # Watch first, because before Django 4.1, `close_old_connections` creates every connection object.
+        watch_django_connections()
+        with _logging_errors():  # A connection that cannot be closed must still be reset below.
             db.close_old_connections()
         db.reset_queries()  # Under DEBUG, each connection keeps its last 9,000 queries.
         for connection in existing_connections(db.connections):
@@ -76,7 +79,8 @@ def _reset(connection: Any, connections: Any) -> None:
         initialize_again(connection)
         is_reset = True
     if not is_reset:
-        # A new object is the last resort, because code that has kept this one is then outside the job's transaction.
+        # Let Django create a new object. This is the last resort, because code that still refers to the old object
+        # would then run its queries outside the `atomic()` blocks of later handlers.
         del connections[alias]
 
 
@@ -146,5 +150,8 @@ def _logging_errors() -> Iterator[None]:
 
 
 def _is_thread_of_test() -> bool:
-    """Return whether a test has called `run --here`. Closing its connections would end its transaction."""
+    """Return whether this is the main thread during a Django test, whose transaction would end if it were disconnected.
+
+    A handler runs in that thread if the test calls the command `leaselib run --here`.
+    """
     return threading.current_thread() is threading.main_thread() and is_django_test()

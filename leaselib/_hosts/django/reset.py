@@ -1,13 +1,14 @@
-"""Reset a third-party backend's connection object, so that one call's tenant or role does not reach the next call.
+"""Reset a third-party backend's connection object, so that the state of one handler call does not reach the next.
 
-A reset runs the object's constructor again. That also removes the wrappers of monitoring packages, which must return.
-The time at which something was added shows whose it is:
+For example, a multi-tenant backend remembers on the connection which tenant or database role the handler has selected.
+A reset runs the object's constructor again. That also removes the query wrappers that monitoring packages have
+installed, so those must be restored. The time at which an attribute or wrapper was added shows whose it is:
 
 | added | belongs to | after a reset |
 | --- | --- | --- |
 | while Django creates the object | a package | restored at once |
 | while the object first connects | a package | restored at the next connect, unless the package adds it again |
-| at any other time | a call | discarded |
+| at any other time | a handler or listener | discarded |
 """
 
 from __future__ import annotations
@@ -92,7 +93,7 @@ class _WrapperKeeper:
         self.attach()
 
     def _connect(self, *arguments: object, **options: object) -> object:
-        if self._has_connected_since_reset:  # A call that reconnects still has the wrappers.
+        if self._has_connected_since_reset:  # Only a reset removes wrappers, so a mere reconnect restores none.
             return self._original_connect(*arguments, **options)
         before = contents_of(self._connection)
         result = self._original_connect(*arguments, **options)
@@ -106,7 +107,10 @@ class _WrapperKeeper:
 
 
 def _original_method(owner: Any, name: str) -> Callable[..., Any]:
-    """Return a method that we are about to hide. A later patch of its class still takes effect."""
+    """Return a function that calls a method as it is now, before we override it with an attribute of `owner`.
+
+    A method of the class is looked up at each call, so that a package can still patch the class later.
+    """
     method: Callable[..., Any] = getattr(owner, name)
     if name in vars(owner):
         return method

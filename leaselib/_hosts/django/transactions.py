@@ -1,4 +1,9 @@
-"""Find the transaction that a Django application has open in this thread."""
+"""Find the transaction that a Django application has open in this thread, so that `enqueue` can follow it.
+
+A job that *follows* a transaction must not start before the commit, nor at all after a rollback. If the store is in
+the same database, the job can *join* the transaction, which means that it is written on Django's connection. Otherwise
+it is stored by an `on_commit` callback. The functions here read the facts from which `enqueue` and the stores choose.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +56,10 @@ def aliases_in_transaction() -> list[str]:
 
 
 def usually_end_together(first: str, second: str) -> bool:
-    """Return whether two aliases are the same, or both have a transaction around every view."""
+    """Return whether the transactions of two aliases usually commit together, so that either will do for `enqueue`.
+
+    That holds if the aliases are the same, or if both have a transaction around every view.
+    """
     databases = sys.modules["django.conf"].settings.DATABASES
     return first == second or all(databases.get(alias, {}).get("ATOMIC_REQUESTS") for alias in (first, second))
 
@@ -62,7 +70,7 @@ def is_in_commit_callback() -> bool:
 
 
 def call_after_commit(connection: Any, callback: Callable[[], None]) -> None:
-    """Call a function after a connection's commit if Django will announce that, and otherwise now."""
+    """Call a function from `on_commit` if the connection is in an `atomic()` that will commit, and otherwise now."""
     atomic = None if connection is None else atomic_connection(_alias_of(connection))
     if atomic is not None and not is_in_test_case(atomic) and commits_at_exit(atomic):
         atomic.on_commit(callback)
@@ -82,7 +90,8 @@ def is_in_atomic_block(connection: Any) -> bool:
     """Return whether a connection is inside `transaction.atomic()`."""
     transaction = import_module("django.db.transaction")  # PyInstaller would bundle Django for an import statement.
     try:
-        transaction.get_rollback(connection.alias)  # This is the only documented call that depends on it.
+        # This call raises outside `atomic()`. Django documents no other way to find out.
+        transaction.get_rollback(connection.alias)
     except transaction.TransactionManagementError:
         return False
     return True
@@ -96,7 +105,10 @@ def commits_at_exit(connection: Any) -> bool:
 
 
 def postgresql_login(connection: Any) -> tuple[Any, str | None] | None:
-    """Return the `ConnectionInfo` and the assumed role of a connection if it is an open one to PostgreSQL."""
+    """Return the `ConnectionInfo` and the assumed role of a connection if it is an open one to PostgreSQL.
+
+    The store compares them with its own login, to decide whether a job can join the connection's transaction.
+    """
     with best_effort(*_JOINING):
         if connection.vendor != "postgresql":
             return None
@@ -107,7 +119,10 @@ def postgresql_login(connection: Any) -> tuple[Any, str | None] | None:
 
 
 def write_locked_sqlite_path(connection: Any) -> str | None:
-    """Return a connection's file if it uses SQLite and its transactions begin with the write lock."""
+    """Return a connection's file if it uses SQLite and its transactions begin with the write lock.
+
+    Without that lock, a job cannot safely join: a transaction that has read cannot write once an instance has written.
+    """
     with best_effort(*_JOINING):
         if connection.vendor != "sqlite":
             return None
@@ -125,7 +140,10 @@ def is_in_test_case(connection: Any) -> bool:
 
 
 def commit_callbacks(connection: Any) -> list[Any] | None:
-    """Return a connection's list of `on_commit` callbacks, or None if it is unknown. A rollback replaces the list."""
+    """Return a connection's list of `on_commit` callbacks, or None if it is unknown.
+
+    Django creates a new list at a rollback, so a caller can compare identities to notice that one may have happened.
+    """
     with best_effort("Django", "roll back the changes that a test makes to jobs"):
         callbacks: list[Any] = connection.run_on_commit
         return callbacks

@@ -1,4 +1,4 @@
-"""Find and reinstall the wrappers that packages put on a Django connection object.
+"""Find and reinstall the wrappers that packages put on a Django connection object, after `reset` has removed them.
 
 A package wraps queries in one of two ways. It appends a function to `connection.execute_wrappers`, or it hides a
 method behind an attribute, as in `connection.cursor = traced_cursor`.
@@ -46,9 +46,10 @@ def restore_missing(connection: Any, wanted: Contents) -> None:
 
 
 def restore_unrepeated(connection: Any, *, added_first: Contents, added_now: Contents) -> None:
-    """Install the wrappers that the first connect added and the latest one did not.
+    """After a reset and a new connect, restore the wrappers that the first connect added and this one did not.
 
-    Most receivers of `connection_created` install theirs at every connect, but some do so once for each object.
+    Most receivers of `connection_created` install their wrappers at every connect. Some do so only once for each
+    object, so the reset would remove their wrappers for good.
     """
     execute_wrappers = _missing_by_position(added_first.execute_wrappers, present=added_now.execute_wrappers)
     methods = {}
@@ -67,7 +68,10 @@ def restore_unrepeated(connection: Any, *, added_first: Contents, added_now: Con
 
 
 def _missing_by_position(wanted: list[object], present: list[object]) -> dict[int, object]:
-    """Return the wanted execute wrappers of which no copy is present. Each copy accounts for only one of them."""
+    """Return the wanted execute wrappers that are not present, by their index in `wanted`.
+
+    Wrappers match if they have the same `_origin`. Each present wrapper matches only one wanted wrapper.
+    """
     unmatched = [_origin(wrapper) for wrapper in present]
     missing = {}
     for position, wrapper in enumerate(wanted):
