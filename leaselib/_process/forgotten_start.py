@@ -41,7 +41,10 @@ def expect_start(scheduler: _Scheduler) -> None:
 
 
 def note_start() -> None:
-    """Stay quiet once any scheduler is started. It may be the script's own, imported again under its module's name."""
+    """Cancel the warning once any scheduler is started.
+
+    If the script is also imported under its module's name, it creates a second scheduler, which may be the started one.
+    """
     atexit.unregister(_warn)
 
 

@@ -15,18 +15,23 @@ _TRACEBACK_MODULES = ("_colorize", "_suggestions", "ast", "tokenize", "unicodeda
 
 @once
 def load_traceback_modules() -> None:
-    """Import what `traceback` would import at the first failure, so that no fork finds a pool thread doing that."""
+    """Import now what `traceback` would import when the first handler fails.
+
+    If the process forked during that later import, the child would inherit the import's lock and wait for it forever.
+    """
     for name in _TRACEBACK_MODULES:
         with suppress(ImportError):  # Not every version of Python has all of them.
             import_module(name)
-    traceback.format_exception(Exception())  # Python 3.15 takes the import lock to resolve even a loaded lazy import.
+    # In Python 3.15, the first use of a lazy import takes the import lock even if the module is loaded. Use them now.
+    traceback.format_exception(Exception())
 
 
 def expose_modules_being_imported() -> None:
-    """Keep other threads from waiting for the imports that the caller of `run_forever()` is in.
+    """Mark the modules that the caller of `run_forever()` is still importing as fully imported.
 
-    Those modules then behave like a main script. Otherwise `import` would block in a handler, and so would the pickling
-    of `ctx.call`.
+    Suppose that `jobs.py` calls `run_forever()` at its top level, so that `import jobs` never finishes. The same import
+    would then block in a handler, and so would the pickling of `ctx.call`. After this call, other threads get the
+    partly executed module at once, as they do with a main script.
     """
     for frame, _ in traceback.walk_stack(sys._getframe()):
         spec = frame.f_globals.get("__spec__")
@@ -37,7 +42,7 @@ def expose_modules_being_imported() -> None:
 
 
 def _check_import_flag() -> None:
-    """Setting the flag cannot fail, so look for it on a module that Python has imported in the usual way."""
+    """Warn if this Python does not use `_initializing`. Assigning it succeeds anyway, so look for it on this module."""
     if not hasattr(sys.modules[__name__].__spec__, "_initializing"):
         purpose = "keep a handler from hanging if it imports the module that calls run_forever()"
         report_unsupported("Python", purpose, "ModuleSpec has no _initializing")

@@ -26,7 +26,11 @@ def once(function: Callable[[], None]) -> Callable[[], None]:
 
 
 def once_among_children(function: Callable[[], object]) -> Callable[[], None]:
-    """Return a function that each forked child may call once. Only the first caller runs the original."""
+    """Wrap a function so that only the first forked child to call the wrapper runs it.
+
+    Create the wrapper before the forks, and call it at most once in each child. The children race to read one byte
+    from a pipe that they inherit.
+    """
     reader, writer = os.pipe()
     os.write(writer, b"1")
     os.close(writer)  # Later readers get an empty result instead of waiting.

@@ -1,6 +1,7 @@
 """Check that the workers of a server have started the jobs that its master has left to them.
 
-Many hooks and settings can prevent that start, so the master checks the outcome instead of recognizing them.
+Many hooks and settings can prevent that start. Instead of looking for each possible cause, the master waits for a
+worker to confirm the start, and logs an error if none does.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ class StartReceipt:
             threads.spawn("receipt", self._check)
 
     def _check(self) -> None:
-        clock.sleep(WAIT_S)  # Do not poll: uWSGI may fork while another thread holds the GIL.
+        # Sleep once instead of polling. Each wake-up takes the GIL, and uWSGI may fork while this thread holds it.
+        clock.sleep(WAIT_S)
         if self.is_awaited_here and not self.is_signed:  # Under gevent, the forks inherit this wait.
             _log.error(
                 "No jobs run yet. Process %d is a server's master, so it left start() to the workers that it forks, "

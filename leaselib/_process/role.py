@@ -30,7 +30,8 @@ from leaselib.errors import ConfigurationError
 START_DELAY_S = 1.0
 """How long a scheduler waits before starting when the role of its process is not yet known."""
 
-# Functions to look for on a stack, as (module, function).
+# Functions to look for on a stack, as (module, function). Under those of `_AUTOMATIC_STARTS`, a `start()` is part of a
+# framework's setup, such as Django's `AppConfig.ready()`, which happens in every process that loads the application.
 _AUTOMATIC_STARTS = {*PROJECT_LOADERS, ("leaselib.integrations.flask", "init_app")}
 _HANDLER_CALL = ("leaselib._runtime.executor", "call_handler")
 
@@ -62,7 +63,10 @@ def disabled_reason() -> str | None:
 
 
 def _is_run_here_command() -> bool:
-    """Read the command line, because an application may call `start()` before its framework runs the command."""
+    """Return whether the program is a command such as `flask leaselib run --here`.
+
+    Read `sys.argv`, because the application may call `start()` while it loads, before the command's own code runs.
+    """
     arguments = iter(sys.argv[1:])
     # Each test consumes the iterator, so the words must come in this order.
     return all(word in arguments for word in ("leaselib", "run", "--here"))
@@ -80,8 +84,10 @@ def start_delay_s() -> float:
     """Return how long to wait before starting. Infinity means that only forked children run jobs."""
     if is_master():
         return math.inf
-    if is_loading_process_target():
+    if is_loading_process_target():  # This child may turn out to be a pool worker, or a handler's child.
         return START_DELAY_S
+    # The script may still become a reloader's parent. A task process must not wait, because a delayed start is
+    # cancelled in such a process.
     if may_start_reloader() and not is_task_process():
         return START_DELAY_S
     return 0
@@ -103,7 +109,10 @@ def has_forked_workers() -> bool:
 
 
 def mark_master() -> None:
-    """Record that a server has forked this process. If a script starts the server, nothing reveals that earlier."""
+    """Record that this process has forked a server's worker, and so is a master.
+
+    If the user's own script starts the server, the first fork is the earliest sign of that.
+    """
     global _master_pid  # noqa: PLW0603
     _master_pid = os.getpid()
 
@@ -130,6 +139,7 @@ def _is_loading_application() -> bool:
 
 def is_handler_child() -> bool:
     """Return whether a handler started this process or an ancestor, with a fork, multiprocessing or `ctx.run`."""
+    # `ctx.run` sets this variable. A web server inherits it too if a handler starts one, but is no task process.
     is_handler_command = "LEASELIB_ATTEMPT" in os.environ and not is_web_server()
     return _forked_by_handler or is_handler_command or inherited_settings().get(_HANDLER_MARK) is True
 
@@ -146,7 +156,8 @@ def is_called_by_handler() -> bool:
         return True
     if not thread.daemon or is_foreign_thread(thread):
         return False
-    # Python does not record who started a thread, but those of a handler inherit its daemon flag.
+    # Python does not record who started a thread, but a handler's threads inherit its daemon flag. So guess that any
+    # daemon thread belongs to a handler while some handler is running.
     return any(_HANDLER_CALL in map(function_of, thread_stack(other)) for other in threading.enumerate())
 
 
@@ -157,14 +168,17 @@ def mark_forked_by_handler() -> None:
 
 
 def mark_spawned_children() -> None:
-    """Let the children of multiprocessing's other start methods know whether a handler started them."""
+    """Tell the children that multiprocessing starts with "spawn" or "forkserver" whether a handler started them."""
     settings = inherited_settings()  # `shutdown.install_hooks` has already imported multiprocessing.
     if settings.get(_HANDLER_MARK) is not True:
         settings[_HANDLER_MARK] = _HandlerMark()
 
 
 class _HandlerMark:
-    """Arrives in a child as a bool. The thread that calls `Process.start()` is the one that pickles it."""
+    """A setting that is unpickled in a child as a bool: whether a handler started that child.
+
+    `Process.start()` pickles the settings in the calling thread, so `__reduce__` can ask whether that is a handler's.
+    """
 
     def __reduce__(self) -> tuple[type[bool], tuple[bool]]:
         return bool, (is_called_by_handler(),)
