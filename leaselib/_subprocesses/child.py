@@ -55,7 +55,7 @@ class CallResult(NamedTuple):
 
 
 class _CallUnpickler(pickle.Unpickler):
-    """Imports the parent's main script only if the call refers to it. It may be a web server."""
+    """Imports the parent's main script only if the call refers to it, because that script may start a web server."""
 
     def __init__(self, file: IO[bytes], setup: Setup) -> None:
         super().__init__(file)
@@ -92,7 +92,7 @@ def _load_call(request: IO[bytes]) -> Any:
         if setup.uses_django:
             import_module("django").setup()
         return _CallUnpickler(request, setup).load()
-    except SystemExit as error:  # With status 0, this would end the handler as a success.
+    except SystemExit as error:  # `ctx.call` would raise it in the handler, where status 0 counts as a success.
         raise ConfigurationError(
             f"ctx.call() could not import the function, because a module called sys.exit({error.code!r}). Put the "
             'main code of a script under `if __name__ == "__main__":`.'
@@ -109,7 +109,7 @@ def _open_result_pipe(number: int) -> IO[bytes]:
 
 
 def main() -> None:
-    """Make the call. The interpreter then exits normally, and the guard kills it if that takes too long."""
+    """Make the call, and send its outcome. The interpreter then exits normally, and `ctx.call` waits for that exit."""
     pid = os.getpid()
     with _open_result_pipe(int(sys.argv[1])) as pipe:
         outcome = _call(sys.stdin.buffer)

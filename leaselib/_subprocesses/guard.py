@@ -1,5 +1,8 @@
 """The guard process: starts one command, relays its output, and kills it when the instance's orders say so.
 
+The package's docstring explains orders and reports, and `posix` explains detached processes. A command's *first
+process* is the one that the guard starts.
+
 The main thread never reads or writes a pipe while the command runs, so a frozen instance cannot block it. The guard
 runs without site-packages and without `leaselib/__init__.py`. Keep its imports few: every command waits for them.
 """
@@ -25,7 +28,8 @@ else:
     from leaselib._subprocesses.posix import ProcessGroup
 
 POLL_INTERVAL_MS = 100
-"""The longest sleep. Waits do not count system suspend, and the death of the instance may not close the pipe."""
+"""How often the guard checks the deadline and its parent. One long wait would not count a system suspend, and the
+instance can die without closing the pipe of orders."""
 EXIT_POLL_INTERVAL_MS = 20
 LEFTOVER_GRACE_MS = 1_000
 """How long other processes may run after the first has exited, for example to flush a log."""
@@ -34,6 +38,7 @@ STOP_ORDER_WAIT_MS = 1_000
 SURVIVOR_WAIT_MS = 10_000
 """How long to wait for killed processes other than the first. They may belong to another user."""
 DRAIN_ROUNDS = 50
+"""How many times to wait 10 ms for the end of each output pipe, once the command is gone."""
 CHUNK_BYTES = 64 * 1024
 KILL_NOW = Order(kill_at_ms=0)
 
@@ -114,7 +119,11 @@ class Guard:
     # Supervision
 
     def _supervise(self, group: ProcessGroup) -> Ending:
-        """Return once all processes of the command are gone. Only a command that exits by itself may leave daemons."""
+        """Return once all processes of the command are gone.
+
+        Detached processes, such as daemons, may remain if the command exits by itself. If the command is terminated or
+        its deadline passes, they are ended too.
+        """
         cause: Cause = "exited"
         while group.process.returncode is None:
             if self._order.terminate and cause == "exited":
@@ -124,9 +133,11 @@ class Guard:
                 return self._kill(group, self._cause_of_kill(), detached=True)
             self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))
         if cause == "exited" and self._got_stop_signal and self._await_stop_order():
-            cause = "terminated"  # The signal probably reached the command too, so its status is not its own.
+            # A service manager has probably signalled the command too, so its exit status is the result of the stop.
+            cause = "terminated"
 
-        # After SIGTERM a shell exits at once, while its children may use the whole grace period.
+        # The first process has exited. If it did so by itself, the others get `LEFTOVER_GRACE_MS`. If it was
+        # terminated, they get until the order's `kill_at_ms`, because a shell exits on SIGTERM before its children.
         leftovers_end_ms = clock.SYSTEM.boot_ms() + LEFTOVER_GRACE_MS
         while not group.is_empty(detached=cause != "exited"):
             if self._remaining_ms() <= 0:
@@ -137,6 +148,7 @@ class Guard:
         return Ending(group.process.returncode, cause)
 
     def _await_stop_order(self) -> bool:
+        """Wait briefly for an order that says that the handler has been told to stop, and return whether one came."""
         give_up_ms = clock.SYSTEM.boot_ms() + STOP_ORDER_WAIT_MS
         while not self._order.stopping and self._remaining_ms() > 0 and clock.SYSTEM.boot_ms() < give_up_ms:
             self._sleep(min(self._remaining_ms(), EXIT_POLL_INTERVAL_MS))
@@ -157,7 +169,7 @@ class Guard:
 
     def _remaining_ms(self) -> float:
         """Return the time until the command must be killed."""
-        # A forked child of the instance keeps the pipe open, so its end does not always reveal a crash.
+        # Check whether the instance has died. The pipe of orders may not show that, because a fork can keep it open.
         if sys.platform != "win32" and os.getppid() != self._instance_pid:
             return 0
         kill_at_ms = self._order.kill_at_ms
@@ -191,7 +203,9 @@ class Guard:
         """Relay what is left in the pipes. Do not wait long, because a daemon may keep them open."""
         for relay in self._relays:
             for _ in range(DRAIN_ROUNDS):
-                with self._reports_lock:  # The time that a slow instance takes to read does not count.
+                # A relay holds this lock while it waits for a slow instance to read. Wait for the lock first, so that
+                # this time does not use up `DRAIN_ROUNDS`.
+                with self._reports_lock:
                     pass
                 relay.join(0.01)
 

@@ -49,7 +49,8 @@ class Order(NamedTuple):
     Attributes:
         kill_at_ms: When to kill the command, on the boot clock, which all processes share. None means never.
         terminate: Whether to ask the command to exit now.
-        stopping: Whether the handler has been told to stop. That alone does not end the command.
+        stopping: Whether the handler has been told to stop. That alone does not end the command. If the guard has
+            received a stop signal too, it reports the command's exit as "terminated".
     """
 
     kill_at_ms: int | None

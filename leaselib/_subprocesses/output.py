@@ -14,9 +14,9 @@ from leaselib._util.formatting import escape
 from leaselib._util.logs import get_logger
 
 MAX_LINE_LENGTH = 1_500
-"""Longer lines are logged in parts, which the log tail keeps whole."""
+"""Longer lines are logged in parts, because a run's `log_tail` cuts each message at `MAX_LOG_MESSAGE_LENGTH`."""
 ERROR_TAIL_BYTES = 1_300
-"""However these bytes decode, they fit into a run's stored error."""
+"""How much of the output an error quotes. Even at 3 bytes per decoded character, it fits into `MAX_ERROR_BYTES`."""
 
 LOGGER_NAME = "leaselib.command"
 _log = get_logger(LOGGER_NAME)
@@ -58,7 +58,10 @@ class OutputLog:
         self.log(self._unfinished_line + self._decoder.decode(b"", final=True))
 
     def log(self, line: str) -> None:
-        """Log one line, unless it is empty. It reaches the log tail whatever the logger's level is."""
+        """Log one line, unless it is empty.
+
+        The run's `log_tail` collects what is logged. If the logger's level is too high, add the line to it directly.
+        """
         line = _printable(line)
         for start in range(0, len(line), MAX_LINE_LENGTH):
             part = line[start : start + MAX_LINE_LENGTH]

@@ -1,7 +1,8 @@
 """The processes of one command on POSIX: a new session, whose ID is also that of its first process group.
 
-A process that has left the session is called detached. It may be a daemon, or the actual work, as under `su -c`. Only
-Linux lets the guard find detached processes.
+This code runs in the guard, the helper process that supervises the command (see `guard`). A process that has left the
+session is called *detached*. It may be a daemon, or the actual work, as under `su -c`. Only Linux lets the guard find
+detached processes.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ PR_SET_CHILD_SUBREAPER = 36
 
 
 class ProcessGroup:
-    """Starts a command. Only a guard may create one, because it collects all children of the calling process.
+    """Starts a command. Only a guard may create one, because `wait` reaps all children of the calling process.
 
     Args:
         extra_fd: A descriptor for the command to inherit. Its number is appended to the arguments.
@@ -38,7 +39,7 @@ class ProcessGroup:
         self.process = subprocess.Popen(args, start_new_session=True, **options)  # noqa: S603
 
     def wait(self, on_exit: Callable[[], None]) -> None:
-        """Collect children until none is left. Set the first process's `returncode`, and report each exit."""
+        """Reap children until none is left. Set the first process's `returncode`, and report each exit."""
         with suppress(ChildProcessError):
             while True:
                 pid, status = os.wait()
@@ -124,7 +125,7 @@ def _all_pids() -> list[int]:
 
 
 def _adopt_orphans() -> None:
-    """On Linux, become the parent of the command's orphans, so that they can be found and are always collected."""
+    """On Linux, become the parent of the command's orphans, so that they can be found and are always reaped."""
     if sys.platform == "linux":
         with suppress(ImportError, OSError, AttributeError):
             import ctypes
@@ -135,8 +136,11 @@ def _adopt_orphans() -> None:
 def _prepare_kill_on_exit() -> Callable[[], None] | None:
     """On Linux, let the kernel kill the command's group if the guard is killed, as by `killall -9 python`.
 
-    When one end of a pipe is closed, the kernel signals the owner of the other end. Both ends stay open until the guard
-    exits. The command's process makes its group the owner by calling the returned function before it executes.
+    With `O_ASYNC`, closing one end of a pipe makes the kernel signal the process group that `F_SETOWN` has named for
+    the other end. The guard keeps both ends open until it exits. Both are set up, so either may be closed first.
+
+    Returns:
+        A `preexec_fn`, with which the command's process names its own group, and SIGKILL as the signal.
     """
     if sys.platform != "linux":
         return None
