@@ -1,4 +1,7 @@
-"""The lock that each fork of this process takes. `_process.fork` begins that with the first store or scheduler."""
+"""A lock that delays forks while another thread does something that a child must not inherit half done.
+
+`_process.fork` makes each fork take this lock, from the time that the first store or scheduler is created.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,8 @@ _lock = threading.RLock()
 def without_forks() -> threading.RLock:
     """Return the lock that makes other threads' forks wait.
 
-    Hold it during a lazy import, which would never end in the child, and while a child must not inherit a pipe.
+    Hold it while a child must not inherit a pipe, and during a lazy import. A child would inherit the module's import
+    lock without the thread that releases it.
     """
     return _lock
 

@@ -45,6 +45,8 @@ def ignore_closed_streams() -> None:
     """
     for logger in (logging.getLogger(), logging.getLogger("leaselib"), *_loggers):
         for handler in logger.handlers:
-            with suppress(Exception):  # A detached stream raises, and Python would then not wait for other threads.
+            # `closed` raises on a detached stream. This function runs as an exit callback of `threading`, where an
+            # exception would keep Python from waiting for the other threads.
+            with suppress(Exception):
                 if getattr(getattr(handler, "stream", None), "closed", False):
                     logging.raiseExceptions = False

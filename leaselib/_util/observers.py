@@ -1,8 +1,8 @@
-"""Context managers that surround a handler without touching its exception.
+"""Context managers that surround a handler and see its exception, but never change or replace it.
 
-`contextlib.contextmanager` assigns to the exception's `__traceback__`. If its class is a frozen dataclass, that
-assignment fails, and the resulting error replaces the handler's own. So does an error in the clean-up. Either would
-hide the cause of the failure, and end the tries of `ctx.retry_later()`.
+`contextlib.contextmanager` can replace the handler's exception in two ways. It assigns to `__traceback__`, which raises
+if the exception's class is a frozen dataclass. And it lets an error in the clean-up propagate. Either would hide the
+cause of the failure, and cost a one-off the later try that `ctx.retry_later()` has asked for.
 """
 
 from __future__ import annotations

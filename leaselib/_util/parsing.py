@@ -89,7 +89,7 @@ def parse_int(text: str) -> int:
     if _GROUPED_DIGITS.fullmatch(typed):
         raise ParseError(f"If that is a thousands separator, write {re.sub(_THOUSANDS_SEPARATOR, '', typed)}.")
     number = parse_number(typed)
-    if re.search(r"\.\d{3}$", typed):
+    if re.search(r"\.\d{3}$", typed):  # Such as 1000.000, whose first group is too long for `_GROUPED_DIGITS`.
         raise ParseError("The dot could be a thousands separator; write digits only.")
     if number != int(number):
         raise ParseError

@@ -18,18 +18,19 @@ current_patience = _current.get
 
 
 class Patience:
-    """A `with` block in which the wait for a reply that arrives does not count against any `Deadline`.
+    """A `with` block in which each reply from the store extends the deadlines by the time spent waiting for it.
 
-    It belongs to the calling thread rather than to a request, because the `Connection` protocol of custom stores passes
-    only a number of seconds.
+    The stores call `note_reply` after each reply, and a `Deadline` that was created in the block reads the sum of the
+    waits. The block is kept in a context variable, because it cannot be passed with a request: the methods of a custom
+    store's `Connection` take their timeout only as a number of seconds.
 
     Args:
-        total_s: The time after which all deadlines in the block pass nevertheless.
+        total_s: The time after which the deadlines in the block expire, even if the store keeps answering.
 
     Attributes:
-        end_ns: When that is, on the boot clock.
+        end_ns: When `total_s` ends, on the boot clock.
         answered_ns: The sum of the waits that have ended with a reply.
-        slowest_ns: The longest of them.
+        slowest_ns: The longest of those waits. `Deadline.brief` uses it to allow for a slow store.
     """
 
     __slots__ = ("_token", "answered_ns", "end_ns", "slowest_ns")
@@ -53,7 +54,7 @@ class Patience:
 
 @contextmanager
 def without_patience() -> Iterator[None]:
-    """Suspend the enclosing `Patience` block, in order to call the application's code."""
+    """Suspend the enclosing `Patience` block, so that the application's own store calls keep their usual timeouts."""
     token = _current.set(None)
     try:
         yield

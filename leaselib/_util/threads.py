@@ -1,6 +1,7 @@
 """Thread creation and locking helpers.
 
-All threads are daemons, so the interpreter reaches the exit hook that stops the scheduler while handlers still run.
+The threads that are started here are daemons, so that the interpreter reaches the exit hook that stops the scheduler
+while handlers still run.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def spawn_without_waiting(name: str, target: Callable[[], object]) -> None:
     def start() -> None:
         try:
             spawn(name, target)
-        except RuntimeError:  # The caller has already moved on.
+        except RuntimeError:  # The caller can no longer receive this error, so do the work in this helper thread.
             target()
 
     _thread.start_new_thread(start, ())

@@ -248,7 +248,11 @@ def _parse_clock(text: str) -> tuple[time, str] | None:
 
 
 def _parse_zone(text: str) -> tzinfo | None:
-    """Return None for the local zone. Other text, such as `CET`, can only be an abbreviation of the local zone."""
+    """Parse UTC, an offset or a name such as `Europe/Paris`. Return None, which means the local zone, for other text.
+
+    Other text is empty, or an abbreviation such as `CET`. Abbreviations are ambiguous, so `_to_utc` accepts only that
+    of this machine's zone.
+    """
     if text.upper() in ("Z", "UTC", "GMT"):
         return timezone.utc
     if match := _OFFSET.fullmatch(text):
