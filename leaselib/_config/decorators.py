@@ -29,7 +29,7 @@ class UsageError(ConfigurationError, TypeError):
 
 
 def explains_usage(method: M) -> M:
-    """Make a call that has too few or too many arguments say how to write it, if one of the tables has that advice.
+    """Replace a method's TypeError about its number of arguments with the advice in `_IF_TOO_FEW` or `_IF_TOO_MANY`.
 
     A more lenient signature would do the same, but editors and type checkers would then accept the mistake.
     """

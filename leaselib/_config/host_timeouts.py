@@ -1,4 +1,4 @@
-"""The default of `stop_timeout` under hosts that cannot wait for the usual time."""
+"""The default of `stop_timeout` under servers and debug reloaders that cannot wait for the usual time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ APACHE_STOP_TIMEOUT_S = 2
 
 
 def default_stop_timeout_s() -> int:
-    """Return the host's own timeout, or else `DEFAULT_STOP_TIMEOUT_S` itself, which a worker command may extend."""
+    """Return the shorter timeout for a debug reloader or Apache, or else the object `DEFAULT_STOP_TIMEOUT_S`.
+
+    The scheduler tests for that object with `is`. The command of a dedicated worker may then apply its own default.
+    """
     if is_reloader_child():
         return RELOAD_STOP_TIMEOUT_S
     if is_mod_wsgi():

@@ -1,7 +1,7 @@
-"""The URL forms of monitoring services.
+"""The URL forms of the monitoring services that the `ping` option supports.
 
-Each service gets URL templates for a run's start, success and failure. Services that can be self-hosted are recognized
-by their path rather than their host.
+A *check* is one monitor at such a service. Its URL yields templates for a run's start, success and failure. Services
+that can be self-hosted are recognized by their path rather than their host.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def slugify(job: str) -> str:
 
 
 def as_service_reads(url: str) -> str:
-    """Return the part of a URL that identifies a check. Sentry ignores the end of a long slug."""
+    """Shorten a long Sentry slug in a URL to the part that Sentry reads. Return any other URL unchanged."""
     return _LONG_SENTRY_SLUG.sub(r"\1", url)
 
 

@@ -1,4 +1,4 @@
-"""Builds the retry loop of `ctx.retrying()`. tenacity itself does not check its arguments."""
+"""Build the retry loop of `ctx.retrying()`, and validate its arguments, because tenacity does not check them."""
 
 from __future__ import annotations
 
@@ -45,7 +45,10 @@ def create_retrying(job: str, sleep: Callable[[float], None], options: Mapping[s
 def _log_failed_try(
     job: str, own_hook: Callable[[tenacity.RetryCallState], object] | None, state: tenacity.RetryCallState
 ) -> None:
-    """Log a try that another follows, and call the application's `before_sleep`. The last try is the caller's."""
+    """Log a failure that will be retried, and call the application's `before_sleep`.
+
+    The final failure is not logged here, because the caller receives it.
+    """
     error = None if state.outcome is None else state.outcome.exception()
     cause = "its result was not accepted" if error is None else escape(describe_error(error)[:_MAX_ERROR_LENGTH])
     with suppress(Exception):  # A failing log handler must not fail the run.
@@ -61,7 +64,10 @@ def _log_failed_try(
 
 
 def _is_strategy(value: object) -> bool:
-    """Exclude classes, because tenacity would call one and take the new instance for a yes."""
+    """Return whether a value is a callable that tenacity can ask whether to retry, whether to stop or how long to wait.
+
+    A class does not count. tenacity would call `ConnectionError`, and treat the new instance as a true result.
+    """
     return callable(value) and not isinstance(value, type)
 
 
