@@ -20,7 +20,7 @@ class Cause(NamedTuple):
 
 
 def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
-    """Return the likely cause, judging by the job's record and the last reports of its instances."""
+    """Return the likely cause, judging by the job's record and the last presence reports of its instances."""
     subject = "this job" if job.handler is None else f"the handler {job.handler!r}"
     if not job.instances:
         return Cause(f"No running instance has {subject}.")
@@ -44,7 +44,7 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     unavailable = f"unable to reach the store; {last.name} was last seen at {format_utc(last.seen)}"
     if job.handler is None:
         cause = f"The instances with {subject} ({len(running)}) may be busy or {unavailable}."
-    else:  # One sample of short jobs rarely shows every thread busy, so free threads do not rule out a backlog.
+    else:  # With short jobs, a report rarely shows every thread busy, so free threads do not rule out a backlog.
         other = "check the store's speed" if busy else f"the instances may be {unavailable}"
         cause = f"If many jobs are due, it is behind a backlog. {load} {remedies.BACKLOG} If few jobs are due, {other}."
     return Cause(f"No instance started this run. {cause}", waits_for_worker=busy > 0)

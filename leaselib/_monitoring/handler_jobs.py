@@ -1,4 +1,8 @@
-"""List and search the jobs of one handler. Most indexes do not separate the handlers, so jobs have to be read."""
+"""List and search the jobs of one handler. Most indexes do not separate the handlers, so jobs have to be read.
+
+`handler_jobs` searches by name, so it reads only the jobs whose names match, up to a fixed number. `ArgumentScan`
+searches for a term such as `user=42`. It has to read each job's arguments, and stops after `MAX_SCAN_MS`.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +28,9 @@ T = TypeVar("T")
 HandlerJobState = Literal["waiting", "running", "failed", "finished"]
 
 MAX_SCAN_MS = 4_500
-"""The limit is a time, because the cost of reading a job depends on its arguments and on the distance to the store."""
+"""A scan is limited by time, because the cost of reading a job depends on its arguments and on the store's latency."""
 JOBS_PER_READ = 500
-"""Without their runs, jobs are cheap to read, and the round trips to a hosted store would take most of the time."""
+"""Large, because jobs without their runs are cheap to read, and round trips to a hosted store would dominate."""
 MAX_SUGGESTED_KEYS = 20
 
 
@@ -45,7 +49,12 @@ def handler_jobs(
 
 
 class ScanReport(NamedTuple):
-    """How many of the handler's jobs a scan has examined, and their arguments' names if none had the wanted one."""
+    """What an `ArgumentScan` has seen.
+
+    Attributes:
+        examined: How many of the handler's jobs were examined.
+        other_keys: If none of them has an argument of the searched name, the names that they do have, as suggestions.
+    """
 
     examined: int
     other_keys: list[str]
@@ -108,13 +117,13 @@ class ArgumentScan:
         yield from batched(_in_reading_order(others, self._handler, self._state), JOBS_PER_READ)
 
     def _first_names(self, query: FindJobs) -> list[str]:
-        """Return the part of an index with which its list begins. For finished jobs, that is the end."""
+        """Return the names to search first: the index's first page or, for finished jobs, its last and newest."""
         listing = self._listing
         offset = 0
         if self._state == "finished":
             offset = max(0, listing.total([query], MAX_SEARCHED_NAMES).value - MAX_NAMES_PER_PAGE)
         found = listing.store.send_request(query._replace(offset=offset, limit=MAX_NAMES_PER_PAGE), listing.timeout)
-        return [member.job for member in found.jobs]
+        return [entry.job for entry in found.jobs]
 
     def _until_deadline(self, items: Iterable[T]) -> Iterator[T]:
         """Yield items while there is time. The first is always yielded, so that even the slowest store is searched."""
@@ -129,7 +138,7 @@ def _queries(handler: str, state: HandlerJobState) -> list[FindJobs]:
     """Return the index ranges that contain the handler's jobs in a state."""
     if state == "waiting":  # A handler's index lacks its jobs that are paused without an end.
         return [FindJobs("due", handler), FindJobs("paused", min_ms=MAX_TIME_MS)]
-    if state == "finished":
+    if state == "finished":  # A finished job waits for its deletion, so it has an expiry time.
         return [FindJobs("expires")]
     return [FindJobs(state)]
 
@@ -158,5 +167,5 @@ def _is_in_state(job: DefinedJob, state: HandlerJobState) -> bool:
             return bool(job.state.unfinished)
         case "failed":
             return conditions.has_failed(job)
-        case "finished":  # A one-off gets its expiry as its run starts.
+        case "finished":  # The `expires` index also has running one-offs, which get their expiry as they start.
             return not job.state.unfinished

@@ -108,6 +108,7 @@ def _count_by_handler(listing: JobListing, query: FindJobs, limit: int) -> tuple
 
 
 def _shared_count_limit(listing: JobListing, handler_count: int) -> int:
+    """Return where each handler's counts stop. In a large store, that is a round number, shown as in `3,000+`."""
     if handler_count > 1 and listing.count("all").capped:
         return max(MIN_COUNT_LIMIT, round(COUNT_LIMIT // handler_count, -3))
     return COUNT_LIMIT

@@ -1,4 +1,8 @@
-"""Find the hung calls that instances report, and the instances that need a restart."""
+"""Find the hung calls that instances report, and the instances that need a restart.
+
+A call is *hung* if it is still running one lease after its `max_runtime`. A presence report names such calls in
+`hung_calls`. After three hung calls, an instance stops starting the job in code or the handler, and names it in `hung`.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from leaselib._model.views import Instance
 
 
 def hung_jobs_of(instance: Instance) -> list[str]:
-    """Return the jobs with a hung call on a running instance. Earlier releases name a job from its third such call."""
+    """Return the jobs with a hung call on a running instance. For earlier releases, fall back to `hung`."""
     if not instance.alive or instance.report is None:
         return []
     return sorted({job for job, _ in instance.report.hung_calls}) or list(instance.hung)
@@ -19,7 +23,7 @@ def instances_to_restart(fleet: Fleet) -> list[str]:
 
 
 def jobs_with_hung_calls(fleet: Fleet) -> list[str]:
-    """Return the jobs whose own calls are hung on a running instance, without the jobs that wait behind them."""
-    in_code, _ = fleet.hung()
+    """Return the jobs whose own calls are hung on a running instance."""
+    in_code, _ = fleet.hung()  # Ignore the hung handlers, because their other jobs only wait for the hung calls.
     calls = [call for instance in fleet.running if instance.report for call in instance.report.hung_calls]
     return sorted({*in_code, *(job for job, _ in calls)})

@@ -19,7 +19,7 @@ from leaselib.stores import Store
 
 
 class History(NamedTuple):
-    """A job's latest runs and its gaps, both newest first. Only lost slots can be older than the oldest run."""
+    """A job's latest runs and its gaps, both newest first. Gaps that are listed as missing can precede all runs."""
 
     runs: Sequence[Run]
     gaps: Sequence[Gap] = ()
@@ -31,14 +31,15 @@ class History(NamedTuple):
 
 
 def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout: float) -> History:
-    """Return up to `limit` runs with the gaps among them, and all lost slots."""
+    """Return up to `limit` runs with the gaps among them, and all ranges that are listed as missing."""
     state = store.job_states([job.name], 1, timeout)[job.name]
     if isinstance(state, StoreError):
         raise state
     runs = store.runs(job.name, limit + CONTEXT_RUNS, timeout=timeout)  # Read last, so that no new run is a gap.
     gaps = find_gaps(state, runs, to_ms(now), covers_missed=success_covers_missed(job))
     skip = last_harmless_skip(job)
-    if skip is not None and not _is_accounted_for(skip.slot, runs, gaps):  # As for a custom schedule.
+    # Add the last recorded skip if `find_gaps` could not derive it, for example because the schedule is custom.
+    if skip is not None and not _is_accounted_for(skip.slot, runs, gaps):
         kind: GapKind = "overlap" if skip.reason == "overlap" else "skipped"
         gaps.append(Gap(skip.slot, skip.slot, 1, kind, format_skip_reason(skip)))
     if len(runs) > limit:  # The older runs were read only as context, so their gaps are not shown.

@@ -1,7 +1,8 @@
 """Where to look for overdue jobs while a handler is paused.
 
-Pausing a handler does not touch its jobs, so they stay in the `overdue` index, where any number of them can precede a
-job that really is overdue. Readers then turn to the `code` index and the `due` indexes of the other handlers.
+The `overdue` index orders jobs by the time at which they become overdue (see `_model.rules.indexes`). Pausing a handler
+does not change its jobs' records, so any number of them can precede a job that really is overdue. If there are many,
+callers instead read all jobs in code, and the due jobs of the other handlers with `unpaused_due_queries`.
 """
 
 from __future__ import annotations

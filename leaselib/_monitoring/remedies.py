@@ -35,7 +35,7 @@ WHEN_TO_CANCEL = (
 
 
 def advise_store_check() -> str:
-    """Return what to do if an instance only seems to be missing. Instances are known only by what they write."""
+    """Return what to do if an instance only seems to be missing. It may be unable to write its presence report."""
     return f"If an instance is running, the store may be full or read-only: {suggest_command('check')} tests that."
 
 
@@ -55,7 +55,8 @@ def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> s
 def advise_after_restart(*, names_command: bool = True) -> str:
     """Return what follows the restart of an instance with a hung call or a stuck run.
 
-    A view of the current state names the repair's command only when there is something to repair. An alert cannot wait.
+    `names_command` includes the repair command in the text. An alert needs it, because an alert is written before any
+    work is listed as missing. A view of the current state passes False, and shows the command once a repair is needed.
     """
     if not commands_reach_store():
         return f"Its store is in memory, so a restart discards all unfinished work. {WHEN_TO_CANCEL}"

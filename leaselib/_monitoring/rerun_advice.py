@@ -21,7 +21,7 @@ from leaselib._util.clock import from_ms
 from leaselib.schedules import Schedule
 
 RerunAdvice = Literal["rerun", "next-success", "nothing-to-repair"]
-"""Whether to rerun the work or to leave it to the job's next success, unless a repair would make no call anyway."""
+"""Rerun the work, wait for the job's next success to do it, or do nothing because a repair would make no call."""
 
 
 def advice_for(job: JobView, now: datetime) -> RerunAdvice:
@@ -46,7 +46,7 @@ def read_names_to_rerun(listing: JobListing, names: Iterable[str]) -> set[str]:
 
 
 def advice_on_lost_slots(listing: JobListing) -> RerunAdvice | None:
-    """Return the advice on all lost slots. Return None if it is `next-success` for some, and none needs a rerun."""
+    """Return the advice on all lost slots. Return None for a mix of `next-success` and `nothing-to-repair`."""
     lost = listing.sample("lost")
     uncovered = [job for job in lost.jobs if not _needs_only_next_success(listing, job)]
     # If the sample is capped, a job beyond it may need a rerun.

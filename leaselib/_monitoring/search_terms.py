@@ -13,7 +13,10 @@ from typing import NamedTuple
 from leaselib._model import generated_names
 
 MIN_GENERATED_DIGITS = 7
-"""Fewer digits, such as a user's ID, occur by chance in some of 30,000 generated names."""
+"""The shortest search that is compared with the digits of a name from `enqueue`, which is `HANDLER:` and 32 hex digits.
+
+In a store with, say, 30,000 such names, a shorter search, such as a user's ID, would match some of them by chance.
+"""
 _QUOTES = "\"'“”„‘’‚«»"
 _INVISIBLE = dict.fromkeys(map(ord, "\u200b\u200e\u200f\u202a\u202c\u2060\ufeff"))
 """The characters that come along unseen when text is copied from a mail, an address book or a file."""
@@ -25,6 +28,7 @@ def name_matches(name: str, search: str) -> bool:
     term = search.casefold()
     if term not in name.casefold():
         return False
+    # A colon anchors the term at the start of the digits, so even a short term such as `:00a1` is compared in full.
     may_match_by_chance = 0 < len(term) < MIN_GENERATED_DIGITS and ":" not in term
     if may_match_by_chance and (parts := generated_names.split(name)):
         prefix, _ = parts

@@ -15,7 +15,7 @@ from leaselib.stores import COUNTED_RUNS, DEFAULT_TIMEOUT_S, Store
 
 
 def read_view(store: Store, name: str, timeout: float = DEFAULT_TIMEOUT_S) -> JobView | None:
-    """Return what `overview` does for a name, or None if there is no such job.
+    """Return the view that `overview` would return for a name, or None if there is no such job.
 
     This takes one round trip, and up to two more for a job that has failed runs.
     """
@@ -38,7 +38,10 @@ def read_view(store: Store, name: str, timeout: float = DEFAULT_TIMEOUT_S) -> Jo
 
 
 def _exists(store: Store, state: JobState) -> bool:
-    """Return whether a job is defined, or has runs and was not deleted. Early releases stored no definitions."""
+    """Return whether a job is defined in the store or by a scheduler that uses this store object.
+
+    Early releases stored no definitions, so a job also exists if it has runs and is neither hidden nor deleted.
+    """
     if state.facts.is_defined or store._local_jobs.get(state.job) is not None:
         return True
     return state.newest is not None and not state.facts.is_unlisted

@@ -73,7 +73,7 @@ def _problem_of(job: JobView, now: datetime) -> Status | None:
     if job.overdue_since:
         return Status.OVERDUE
 
-    # A failure needs no operator while a run is queued or running, and a repair would add no call.
+    # A failed job needs no operator if a run is queued or running, unless further slots still need a rerun.
     is_being_repaired = bool(job.queued_reruns or job.unfinished) and not job.needs_rerun
     if job.failed and not is_being_repaired and not job.removed:
         return Status.FAILED

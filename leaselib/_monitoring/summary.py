@@ -24,13 +24,14 @@ _GROUP_STATES = {Status.NEEDS_RERUN: "to rerun", Status.NO_INSTANCE: "without an
 
 @dataclass(frozen=True)
 class Survey:
-    """The jobs that were read of a store.
+    """The jobs that the module `survey` has read for the summary. In a large store, they are only a selection.
 
     Attributes:
         jobs: The jobs, in no particular order.
         is_complete: Whether the store has no other jobs.
-        backlogs: The number of waiting jobs of each handler of which only the next few were read.
-        capped_handlers: The handlers that may have more jobs in trouble than were read. None is the jobs in code.
+        backlogs: The number of waiting jobs, for each handler that has too many to read. Only its next few were read.
+        capped_handlers: The handlers that may have more jobs in trouble than were read. The value `None` in this
+            collection stands for the jobs in code.
         handlers: The handlers that are known, whether or not any of their jobs were read.
         may_hide_missing_work: Whether a job that was not read may have missing work that the summary does not show.
     """
@@ -54,9 +55,11 @@ class Survey:
 
     def _count_of_handler(self, jobs: Sequence[JobView], status: Status) -> JobCount:
         handler = jobs[0].handler
+        # A missing instance or a handler's pause affects all of the handler's waiting jobs, including the unread ones.
         holds_backlog = status is Status.NO_INSTANCE or (status is Status.PAUSED and jobs[0].handler_paused)
         if holds_backlog and handler is not None and handler in self.backlogs:
             return self.backlogs[handler]
+        # A job that waits for another try is a waiting job, so the unread ones may include more of them.
         may_be_in_backlog = status is Status.RETRYING and handler in self.backlogs
         return JobCount(len(jobs), capped=may_be_in_backlog or handler in self.capped_handlers)
 
@@ -114,7 +117,11 @@ class HandlerRow:
 
     @property
     def status(self) -> Status:
-        """The most urgent state of its jobs. A few that are paused or have another try do not speak for the rest."""
+        """The most urgent state of the handler's jobs.
+
+        States less urgent than `RUNNING`, such as `PAUSED` or `RETRYING`, yield to `WAITING` if the handler has waiting
+        jobs and is not paused itself. So a few paused jobs do not make the whole handler look paused.
+        """
         for group in self.groups:
             others_will_run = self.waiting.value and not any(job.handler_paused for job in group.jobs)
             if group.status <= Status.RUNNING or not others_will_run:
@@ -123,7 +130,7 @@ class HandlerRow:
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has nothing to do, and its finished jobs were not read, so that it may never have had any."""
+        """Whether the handler has no work, and it is unknown whether it has finished jobs, as those were not read."""
         return self.status is Status.FINISHED and self.total is None
 
     def describe_size(self) -> str:

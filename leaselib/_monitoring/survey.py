@@ -1,10 +1,12 @@
 """Read the jobs for the summary that `status` and the dashboard's first page show, at a bounded cost.
 
-A survey has two sources:
+A survey reads two sets of jobs:
 
-- The *roster* names every job of a store with up to `SAMPLE_LIMIT` jobs. All are needed, because no index has the jobs
-  that have succeeded since a failed slot. In a larger store, it names the jobs in code and each handler's next jobs.
-- The *flagged* jobs are those that an index or an instance shows to be in trouble, paused or running.
+- The *roster* has the jobs that are read whatever their state. In a store with up to `SAMPLE_LIMIT` jobs, it has all of
+  them, because a job that has failed and then succeeded may still need a rerun, and no index shows that. In a larger
+  store, the roster has the jobs in code and each handler's next jobs.
+- The *flagged* jobs are those that an index or an instance shows to be in trouble, paused or running. A *flag* is the
+  name of such a filter, for example `failed`.
 
 The first survey reads all of these jobs. Later ones read those whose flags have changed, and a few others.
 `survey_selection` chooses the jobs, and this module keeps what was read.
@@ -42,14 +44,18 @@ ROSTER_TTL_MS = 5_000
 
 
 class _FleetState(NamedTuple):
-    """What can change the state of many jobs at once. A program is the group and the handlers of an instance."""
+    """The facts that can change the state of many jobs at once, so that a change invalidates all cached views.
+
+    `programs` says which jobs the running instances can run. Each item is an instance group, which stands for a set of
+    jobs in code, together with the instance's handlers.
+    """
 
     programs: set[tuple[str | None, Collection[str]]]
     handler_pauses: dict[str, Pause]
 
 
 class _RosterBasis(NamedTuple):
-    """What is known without further reads, and shows that a roster is outdated when it changes."""
+    """Values that each survey has without further reads. If one of them changes, the cached roster is outdated."""
 
     total: JobCount
     paused: JobCount
@@ -57,7 +63,13 @@ class _RosterBasis(NamedTuple):
 
 
 class _Roster(NamedTuple):
-    """The jobs to read whatever their state, `Survey.backlogs`, `Survey.handlers`, and `may_omit_recurring_jobs`."""
+    """The jobs to read whatever their state, and what was learned while listing them.
+
+    Attributes:
+        backlogs: The number of waiting jobs, for each handler that has more of them than `names` includes.
+        handlers: The known handlers.
+        may_omit_recurring: Whether a job that is not in `names` may be a recurring one.
+    """
 
     names: list[str]
     backlogs: dict[str, JobCount]
@@ -70,8 +82,8 @@ class _Roster(NamedTuple):
 class Surveyor:
     """Takes surveys of one store. Threads can share it, because each cache replaces its content whole.
 
-    A job's view is kept until its flags or the fleet change, or until its turn comes in the `RollingCache`. Each survey
-    chooses the *watched* jobs, which have the first turns in the next one.
+    A job's view is cached until the job's flags or the `_FleetState` change. The `RollingCache` also rereads a few jobs
+    in each survey, beginning with the *watched* jobs, which the previous survey has chosen.
     """
 
     def __init__(self) -> None:
@@ -130,7 +142,7 @@ class _FlagSampler:
 
 
 class _RosterCache:
-    """Keeps the roster for `ROSTER_TTL_MS`, or until its basis changes. A small store is listed anew each time."""
+    """Keeps the roster for `ROSTER_TTL_MS`, or until its basis changes."""
 
     def __init__(self) -> None:
         self._roster = _Roster([], {}, (), basis=None, expires_ms=0)
@@ -141,6 +153,7 @@ class _RosterCache:
         basis = _RosterBasis(total, counts["paused"], handlers)
         now_ms = clock.SYSTEM.boot_ms()
         roster = self._roster
+        # With so few jobs, each survey rereads all of them anyway, so caching their names would save little.
         is_worth_reusing = total.value > READS_PER_REFRESH
         if is_worth_reusing and roster.basis == basis and now_ms < roster.expires_ms:
             return roster

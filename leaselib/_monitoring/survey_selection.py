@@ -16,9 +16,10 @@ from leaselib._monitoring.views import JobView
 MAX_WATCHED_JOBS = 25
 """How many jobs are read on every refresh. It is below `READS_PER_REFRESH`, so that all others get their turn."""
 MAX_CHECKED_NAMES = 3_000
-"""Each thousand costs a round trip in every refresh of the dashboard."""
+"""How many job names `may_omit_recurring_jobs` checks. Each 1,000 names cost a round trip for every new roster."""
 WAITING_COUNT_LIMIT = 1_000
 DISCOVERY_SAMPLE = 10
+"""How many jobs `discover_handlers` reads from each index."""
 
 
 class Flagged(NamedTuple):
@@ -54,7 +55,7 @@ def select_flagged(samples: dict[JobFilter, list[JobState]], counts: Counts, lim
 
 
 def discover_handlers(listing: JobListing) -> set[str]:
-    """Return the handlers of the first jobs by name and by due time. No instance may have them."""
+    """Return the handlers of the first jobs by name and by due time, to find handlers that no instance reports."""
     names = listing.candidates([FindJobs("all"), FindJobs("overdue")], DISCOVERY_SAMPLE)
     return set(listing.count_by_handler(list(names)))
 
@@ -67,16 +68,18 @@ def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[st
     for handler, found in listing.find_by_handler(handlers, query).items():
         if found.total > MAX_ROWS_PER_HANDLER:
             backlogs[handler] = JobCount.up_to(found.total, WAITING_COUNT_LIMIT)
-        names += [member.job for member in found.jobs]
+        names += [entry.job for entry in found.jobs]
     return names, backlogs
 
 
 def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[str]) -> bool:
-    """Return whether a job outside the roster may be recurring, and so have a failure that no index shows.
+    """Return whether a job outside the roster may be recurring, and so have a failed slot that no index shows.
 
-    Only a name from `enqueue` rules that out. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.
+    A recurring job leaves the `failed` index at its next success. Only the names are checked: a name with the checksum
+    that `enqueue` generates belongs to a one-off. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.
     """
-    names = listing.candidates([FindJobs("all")], MAX_CHECKED_NAMES)  # Lazy, so listing ends at the first such name.
+    # The names are read lazily, so reading stops at the first one outside the roster that lacks the checksum.
+    names = listing.candidates([FindJobs("all")], MAX_CHECKED_NAMES)
     unread_names = (name for name in names if name not in roster)
     return total.value > MAX_CHECKED_NAMES or not all(map(generated_names.has_checksum, unread_names))
 

@@ -27,14 +27,17 @@ def describe_timeouts(job: JobView, run: Run, now: datetime) -> list[str]:
 
 
 def _may_still_run(job: JobView, run: Run, attempt: Attempt) -> bool:
-    """Return whether an attempt's process may be alive. A runner that has taken its own run over has restarted."""
+    """Return whether an attempt's process may be alive.
+
+    A later attempt under the same runner name is taken as a sign of a restart, which keeps a configured `runner` name.
+    """
     if any(later.number > attempt.number and later.runner == attempt.runner for later in run.attempts):
         return False
     return any(attempt.runner in definition.running_instances for definition in job.versions)
 
 
 def _max_runtime_ms(job: JobView, runner: str) -> int | None:
-    """Return the limit in the runner's own definition, or else in the one that is in force."""
+    """Return the limit in the runner's own definition, or else in the one that is in effect."""
     if not job.versions:
         return None
     own = [definition for definition in job.versions if runner in definition.instances]
@@ -51,7 +54,7 @@ def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[dateti
     end = attempt.ended_at or now
     lease = timedelta(seconds=run.lease)
     if attempt.outcome == "expired":
-        return end - lease, False  # It lapsed one lease after its last heartbeat.
+        return end - lease, False  # The attempt counts as ended one lease after its last heartbeat.
     was_cancelled = attempt.outcome == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
     may_not_have_returned = was_cancelled or attempt.outcome in (None, "interrupted")
     if may_not_have_returned and end >= run.lease_end:  # The lease ended first, so `end` says nothing about the call.

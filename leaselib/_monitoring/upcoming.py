@@ -35,12 +35,12 @@ class UpcomingPage(NamedTuple):
 def upcoming_runs(
     listing: JobListing, *, handler: str | None = None, after_ms: int | None = None, offset: int = 0, limit: int = 100
 ) -> UpcomingPage:
-    """Return one page of the runs to come, leaving out those that a pause holds.
+    """Return one page of the runs to come, omitting those that a pause prevents.
 
     Args:
         listing: The store and its instances.
-        handler: List this handler's whole queue instead, including the jobs that are due or held by its pause.
-        after_ms: Leave out the jobs whose next run is before this time.
+        handler: List this handler's whole queue instead, including the jobs that are due or wait for its pause to end.
+        after_ms: Omit the jobs whose next run is before this time.
         offset: The number of runs to skip. The cost grows with it.
         limit: The maximum number of runs to return.
     """
@@ -50,25 +50,25 @@ def upcoming_runs(
     if handler is None:
         due_query = due_query._replace(min_ms=max(due_query.min_ms, listing.now_ms))
         queries = list(_handler_queries(listing, due_query))
-        members, truncated = _next_runs_of_code_jobs(listing, due_query.min_ms)
+        entries, truncated = _next_runs_of_code_jobs(listing, due_query.min_ms)
     else:
         queries = [due_query._replace(handler=handler)]
-        members, truncated = [], False
+        entries, truncated = [], False
     for found in listing.store.send_requests(queries, listing.timeout):
-        members += found.jobs
-    slot_by_job = {name: time_ms for time_ms, name in sorted(members)[offset : offset + limit]}
+        entries += found.jobs
+    slot_by_job = {name: time_ms for time_ms, name in sorted(entries)[offset : offset + limit]}
     runs = [
         UpcomingRun(from_ms(slot_by_job[job.state.job]), job.state.job, job.handler, job.schedule_text)
         for job in listing.read(slot_by_job)
     ]
-    return UpcomingPage(runs, has_more=len(members) > offset + limit, truncated=truncated)
+    return UpcomingPage(runs, has_more=len(entries) > offset + limit, truncated=truncated)
 
 
 def _handler_queries(listing: JobListing, due_query: FindJobs) -> Iterator[FindJobs]:
     pauses = listing.fleet.paused_handlers(listing.now_ms)
     for handler in sorted(listing.known_handlers):
         resumes_ms = pauses[handler].until_ms if handler in pauses else listing.now_ms
-        if resumes_ms is not None:  # A pause without an end holds all of the handler's jobs.
+        if resumes_ms is not None:  # During a pause without an end, none of the handler's jobs has a next run.
             yield due_query._replace(handler=handler, min_ms=max(due_query.min_ms, resumes_ms))
 
 

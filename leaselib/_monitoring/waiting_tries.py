@@ -33,11 +33,11 @@ def find_waiting_tries(listing: JobListing, handlers: Iterable[str]) -> dict[str
     """Return the waiting tries of those handlers that have any."""
     query = FindJobs("due", limit=EXAMINED_JOBS_PER_HANDLER, count_limit=EXAMINED_JOBS_PER_HANDLER + 1)
     queues = listing.find_by_handler(sorted(handlers), query)
-    names = [member.job for queue in queues.values() for member in queue.jobs]
+    names = [entry.job for queue in queues.values() for entry in queue.jobs]
     records = listing.read_records(names)
     by_handler = {}
     for handler, queue in queues.items():
-        tries = {member.job: later for member in queue.jobs if (later := waiting_try(records[member.job]))}
+        tries = {entry.job: later for entry in queue.jobs if (later := waiting_try(records[entry.job]))}
         if not tries:
             continue
         count = JobCount(len(tries), capped=queue.total > EXAMINED_JOBS_PER_HANDLER)
