@@ -12,8 +12,8 @@ These types hold a job and its runs, here and in the layers above:
 | `JobMetadata`, `JobFacts` | The JSON object in that record, and a typed view of it |
 | `JobState` | A job as it is read: its metadata, newest run and unfinished runs. Its public form is `JobStatus`. |
 | `Entry` | A row of the entry table |
-| `LoadedJob` | A job in an instance's memory, with its claims |
-| `Review` | A `JobState` with the effects of its ended runs applied |
-| `MissingWork` | The slots that a `Review` shows to need a rerun, each once |
-| `DefinedJob`, `JobView` | A `JobState` with its definition and instances, and the public summary made of it |
+| `_core.state.job.LoadedJob` | A job in an instance's memory, with its claims |
+| `missing.review.Review` | A `JobState` whose missing work is updated with the outcomes of its ended runs |
+| `missing.work.MissingWork` | The slots that a `Review` shows to need a rerun, each once |
+| `_monitoring.definitions.DefinedJob` | A `JobState` with its definition and instances. Its public form is `JobView`. |
 """

@@ -1,4 +1,4 @@
-"""Advice that the stores, the operations or the core share. That on missing work is in `_monitoring.remedies`."""
+"""Advice to users that several errors and warnings share. Advice about missing work is in `_monitoring.remedies`."""
 
 MOVING_ADVICE = 'To take the stored jobs along, follow "Switching stores" in the manual.'
 NAME_CONFLICT_ADVICE = (

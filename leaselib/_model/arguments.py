@@ -11,7 +11,7 @@ from leaselib.errors import ConfigurationError
 
 MAX_ARGUMENT_BYTES = 16 * 1024
 MAX_ARGUMENT_DEPTH = 50
-_MAX_INTEGER_BITS = 4096
+_MAX_INTEGER_BITS = 4096  # JSON has no such limit, but by default Python refuses to parse over 4,300 digits.
 _COMPACT_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)
 
 
@@ -19,7 +19,7 @@ def check_arguments(kwargs: object) -> dict[str, Any]:
     """Return keyword arguments as the handler will receive them. Messages omit the values, which may be secret.
 
     Raises:
-        ConfigurationError: They are not JSON values, or they exceed a limit.
+        ConfigurationError: The arguments are not JSON values, or they exceed a limit.
     """
     if not isinstance(kwargs, Mapping):
         raise ConfigurationError(f"kwargs must be a dict, got {type(kwargs).__name__}. Example: kwargs={{'user': 42}}")

@@ -4,11 +4,12 @@ A stored job takes each option from the first of these places that sets it:
 
 1. Its own definition, even if the value is None.
 2. Its handler.
-3. Its handler's scheduler, whose `LIMIT_OPTIONS` do not limit a one-off.
+3. Its handler's scheduler. But the scheduler's `max_late` and `catch_up` do not limit how late a one-off may run.
 4. The defaults, which are stored nowhere.
 
-Instances report the options of 2 and 3 together, for each handler. A job in code has its options in its registration.
-Definitions have durations in seconds. Reports and registrations have them in milliseconds, under keys ending in `_ms`.
+An instance's presence report has the options of 2 and 3 together, for each handler. A job in code has its options in
+its registration. Stored definitions have durations in seconds. Reports and registrations have them in milliseconds,
+under keys ending in `_ms`.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ DEFAULT_MAX_ATTEMPTS = 3
 DEFAULT_JITTER_MS = 1_000
 LIMIT_OPTIONS = {"max_late", "catch_up"}
 RECURRING_PREFIX = "recurring_"
-"""Marks those of a handler's `LIMIT_OPTIONS` that come from its scheduler, and so set no limit for one-offs."""
+"""In a report, this precedes the name of a limit that comes from the scheduler, and so does not limit one-offs."""
 
 
 class StoredJobOptions(NamedTuple):
@@ -33,7 +34,8 @@ class StoredJobOptions(NamedTuple):
 
     Attributes:
         chosen: The options that were set, and that apply to the job. Monitoring shows them.
-        implied: What an instance uses for the `LIMIT_OPTIONS` that were not chosen for a one-off.
+        implied: Fallback values for the `LIMIT_OPTIONS` that a one-off has not chosen. An instance completes the job's
+            `JobOptions` with them. A one-off that has chosen neither limit still runs however late.
     """
 
     chosen: dict[str, Any]
@@ -41,13 +43,16 @@ class StoredJobOptions(NamedTuple):
 
 
 class HandlerOptions:
-    """The `StoredHandler.reported_options` of a handler. They can be read only as one of its jobs inherits them."""
+    """The options that an instance reports for a handler. See `reported_options` in `_config.stored`.
+
+    `for_job` is the only way to read them, because their effect depends on the job that inherits them.
+    """
 
     def __init__(self, reported: Mapping[str, Any] | None = None) -> None:
         self._inherited_s = dict(skip_invalid(_in_seconds, (reported or {}).items()))
 
     def for_job(self, own_s: Mapping[str, Any], *, is_one_off: bool) -> StoredJobOptions:
-        """Combine them with a job's own options, whose durations are in seconds."""
+        """Combine the handler's options with a job's own options, whose durations are in seconds."""
         chosen_s = {**self._inherited_s, **own_s}
         if "lease" in own_s and "heartbeat" not in own_s:
             # The handler's heartbeat was chosen for another lease.
@@ -65,13 +70,17 @@ class HandlerOptions:
         if not is_one_off:
             return StoredJobOptions(scheduler_limits_s | chosen_s, implied={})
         if "max_late" in chosen_s:
-            # Any other catch_up would extend the chosen limit.
+            # The scheduler's or the default catch_up could let the job start after its chosen max_late, so use 0.
+            # A chosen catch_up takes precedence.
             return StoredJobOptions(chosen_s, implied={"catch_up": 0})
         return StoredJobOptions(chosen_s, implied=scheduler_limits_s)
 
 
 def _in_seconds(option: tuple[str, Any]) -> tuple[str, Any]:
-    """Convert a reported option to the form that definitions have. Raise TypeError for a duration that is unset."""
+    """Convert a reported option to the form that stored definitions have, with a duration in seconds.
+
+    For an unset duration, dividing None raises TypeError. `skip_invalid` then omits the option.
+    """
     key, value = option
     return (key.removesuffix("_ms"), value / 1000) if key.endswith("_ms") else option
 
@@ -98,7 +107,7 @@ def max_jitter_ms(jitter_ms: int | None, max_late_ms: int) -> int:
 
 
 def read_options(state: JobState, handler: HandlerOptions | None = None) -> RecordedOptions:
-    """Return a job's options, or the defaults if they are malformed. For a stored job, pass those of its handler."""
+    """Return a job's options, or the defaults if they are malformed. A stored job also needs `handler`."""
     return next(skip_invalid(lambda one: _read(one, handler or HandlerOptions()), [state]), RecordedOptions())
 
 

@@ -1,5 +1,8 @@
 """The status, reason and outcome strings. They are stored and public, so they must never change.
 
+`docs/troubleshooting.md` explains the skip reasons, and `RunContext.abort_reason` the abort reasons. The table of
+events in `docs/monitoring.md` shows which event has which reasons.
+
 ## Adding a skip reason
 
 1. Add it to `SkipReason`, and to `SKIP_REASONS` in `_monitoring/display.py`.
@@ -42,13 +45,16 @@ Outcome = Literal[
 - `won`: The caller holds the run. Resending a claim that already won gives the same outcome.
 - `running`: Another attempt has a live lease, or has just taken over.
 - `finished`: The run has ended.
-- `interrupted`: The expired run has just been closed, because it had no attempts left or a newer run had started.
+- `interrupted`: The expired run has just been ended, because it had used up its attempts, a newer run had started, or
+  it had been cancelled. A cancelled run gets the status `failed`.
 - `overlap`: Another run of the job has a live lease, or this catch-up slot was refused for that reason earlier.
+  A manual run or a stored one-off also waits for an unfinished run without a live lease.
 - `superseded`: A newer run has started, or this slot may have run and been trimmed from the history.
 - `repeated`: The job already ran for this local time, on an instance with different time zone data.
-- `late`: The claim arrived more than 10 seconds after its lateness limit.
+- `late`: The claim arrived more than 10 seconds after its lateness limit. With `overlap="allow"`, this is also the
+  answer for a slot that may have run and been trimmed.
 - `early`: The slot is over a second ahead of the store's clock. The response says how long to wait.
-- `gone`: The run or attempt to take over no longer exists.
+- `gone`: The run or attempt to take over no longer exists, or the claim's run request is no longer pending.
 - `paused`: The job is paused, or was paused when the slot was due.
 - `rescheduled`: The slot belongs to a replaced schedule or definition, or is already recorded as lost.
 """

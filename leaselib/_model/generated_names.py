@@ -6,9 +6,11 @@
 | 18 | random | The name is unique, and cannot be guessed. |
 | 6 | a checksum | A user's own name, such as `receipt:` with an order's UUID, does not pass for a generated one. |
 
-In release 1.1, all 32 digits were random. A site that upgrades because its store is full must be able to delete those
-jobs, so `split` goes by a name's form. That is enough for display. A deletion asks `was_enqueued`, which also requires
-the checksum unless an earlier release has written the job.
+In release 1.1, all 32 digits were random, so those names have no checksum. Users must still be able to delete such jobs
+as enqueued ones, for example to free a full store. There are therefore two tests:
+
+- `split` accepts a prefix, a colon and any 32 digits, except a UUID without a checksum. That is enough for display.
+- A deletion asks `was_enqueued`, which also requires the checksum unless an earlier release has written the job.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ def shorten(name: str) -> str:
 
 
 def was_enqueued(state: JobState) -> bool:
-    """Return whether `enqueue` has named a stored job. For a job that release 1.1 stored, only the form can tell."""
+    """Return whether `enqueue` has named a stored job. A job that release 1.1 stored needs no checksum."""
     parts, facts = split(state.job), state.facts
     if parts is None or facts.handler is None or facts.version is None:
         return False

@@ -1,16 +1,20 @@
 """What `ctx.retry_later()` stores in a job's record. These functions do no I/O.
 
 A *try* is one run of a stored one-off. A failed run is never started again. Instead, its instance gives the job a new
-due time just before it reports the failure. The definition keeps its time, so that repeating the application's own
-`put_job` still changes nothing. Each run has a copy of that definition, which shows whose work it does.
+due time just before it reports the failure.
 
-That update and the end of the run are two requests, and the store does not check a token in the first. So:
+Suppose that a one-off for 09:00 fails, and its next try is due at 09:05. The job's definition still says 09:00, so
+repeating the application's own `put_job` changes nothing. The run of 09:05 has a copy of that definition, which shows
+that the run does the work of 09:00.
 
-- Each update here replaces the job's version, and expects the old one. A delayed copy of an earlier one is refused.
+Storing the try and ending the run are two requests, and the store checks no token for the first one. So:
+
+- Each update here replaces the job's version, and expects the old one. A delayed copy of an earlier update is refused.
 - The next try cannot start before the run has ended, because a one-off waits for every unfinished run.
-- If the run is cancelled after all, or a takeover or a slow commit does its work, the next try is withdrawn.
+- The next try is withdrawn if the run is cancelled after all, or if its work gets done. A takeover can do that work, or
+  the handler's transaction with `ctx.finish()` can commit late, after its connection broke.
 
-`_runtime.retry_blocks` notes what the handler asks for, and `_core.attempts.next_try` sends the requests.
+`_runtime.retry_blocks` remembers what the handler asks for, and `_core.attempts.next_try` sends the requests.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from leaselib.schedules import At, Schedule
 MAX_DOUBLED_DELAY_MS = 86_400_000
 
 _GUARDED_KEYS = ("version", "due", "failures", LAST_REQUEST_KEY)
-"""They change with an edit, a start, the unsuccessful end of a run, and a request for a rerun."""
+"""An update expects these keys, which change with an edit, a start, an unsuccessful run and a request for a rerun."""
 
 
 class Step(Enum):
@@ -52,7 +56,7 @@ class RetryPolicy(NamedTuple):
 
 
 def last_stored_try(state: JobState) -> LaterTry | None:
-    """Return the try that a one-off stored last, unless the job has been given a later time since."""
+    """Return the try that a one-off stored last, unless an edit has since moved the job to after the failed run."""
     later = state.facts.later_try
     if later is None or not state.facts.is_stored:
         return None
@@ -75,13 +79,14 @@ def has_next_try(state: JobState, slot_ms: int) -> bool:
 def one_off_time_ms(run: RunRecord) -> int | None:
     """Return the time of the stored one-off whose work a run does. Only its first try has that time as its slot."""
     schedule = schedule_of_run(run)
-    if isinstance(schedule, At) and schedule.slot_ms <= run.slot_ms:  # An earlier extra run does not replace it.
+    # An extra run before the one-off's time does not do the one-off's work.
+    if isinstance(schedule, At) and schedule.slot_ms <= run.slot_ms:
         return schedule.slot_ms
     return None
 
 
 def is_named_by(run: RunRecord, time_ms: int) -> bool:
-    """Return whether a time is the slot of a run, or the time of the one-off of which the run is a later try."""
+    """Return whether an operator's time selects a run: it is the run's slot or, for a later try, the one-off's time."""
     return time_ms == run.slot_ms or (not run.was_requested and time_ms == one_off_time_ms(run))
 
 
@@ -102,7 +107,11 @@ def stored_run(state: JobState, slot_ms: int) -> RunRecord | None:
 
 
 def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
-    """Return whether an attempt still holds its run, and the job still has the time `defined` and no other."""
+    """Return whether an attempt may store a next try. `defined` is the schedule with which the attempt started.
+
+    The attempt must still hold its run, and the run must not be cancelled. The job must still be a one-off for the same
+    time, and have no other slot due.
+    """
     if not isinstance(defined, At):
         return False
     current = stored_run(state, run.slot_ms)
@@ -110,7 +119,8 @@ def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
         return False
     schedule = schedule_of(state)
     has_same_time = state.facts.is_stored and isinstance(schedule, At) and schedule.slot_ms == defined.slot_ms
-    # The running slot is due if release 1.0 has put the job again. No new run can start for it.
+    # If release 1.0 deletes the job and calls `put_job` again, the running slot becomes due. That slot cannot start a
+    # second run, so it does not prevent a try.
     return has_same_time and state.facts.due_ms in (None, run.slot_ms)
 
 
@@ -124,7 +134,7 @@ def next_step(
     | The next try is stored, but the run was cancelled or may have done its work. | `WITHDRAW_TRY` |
     | The next try is stored. | `NOTHING` |
     | The attempt was cancelled or has lost its run, or the job has another time. | `NOTHING` |
-    | The handler wants a try, and one is left. | `STORE_TRY` |
+    | The handler wants a try, and one remains. | `STORE_TRY` |
     | An earlier attempt's update may still arrive and be accepted. | `FENCE` |
     | Anything else | `NOTHING` |
 
@@ -149,6 +159,7 @@ def _rules_out_a_try(state: JobState, run: RunRecord, *, wants_try: bool) -> boo
         return False
     if current.cancel_request is not None or current.was_cancelled or current.status == "success":
         return True
+    # The attempt that holds the run wants no further try, as when a takeover has succeeded.
     return not wants_try and rules.holds(current, run.token)
 
 
@@ -156,7 +167,7 @@ def storing(state: JobState, failed_ms: int, policy: RetryPolicy, now_ms: int) -
     """Return the changes that make a job due for the try after that of the slot `failed_ms`."""
     number = number_of(state, failed_ms)
     slot_ms = max(now_ms, failed_ms) + policy.delay_after_ms(number)
-    changes = removal(run_requests.queued(state, now_ms))  # They would repeat the work.
+    changes = removal(run_requests.queued(state, now_ms))  # Queued reruns would repeat the try's work.
     changes |= {"due": slot_ms, "expires": None, "retry": list(LaterTry(failed_ms, slot_ms, number + 1, policy.tries))}
     return changes
 
@@ -167,5 +178,5 @@ def withdrawal(state: JobState, now_ms: int) -> MetadataChanges:
 
 
 def try_guard(state: JobState) -> dict[str, object]:
-    """Return the values that an update with these changes must expect. It must also replace the version."""
+    """Return the values that the update for any `Step` must expect. That update must also replace the version."""
     return state.facts.expected(*_GUARDED_KEYS)

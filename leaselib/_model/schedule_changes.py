@@ -20,7 +20,7 @@ Unit = Literal["month", "week", "day"]
 _PAUSE_MARGIN_MS = 60_000
 """A slot exactly at the end of a pause runs, so the suggested pause ends a little later."""
 _NIGHT = timedelta(hours=6)
-"""A slot that moves across midnight by no more than this stays in the same night."""
+"""A slot that moves across midnight by no more than this, as from 23:00 to 01:00, stays in the same night."""
 
 
 class _Period(NamedTuple):
@@ -54,7 +54,7 @@ class _Period(NamedTuple):
 def describe_uneven_period(state: JobState, old_text: str | None, new_text: str | None, now_ms: int) -> str | None:
     """Return a warning if replacing a job's schedule now leaves a period without a run, or gives it two.
 
-    There is none for a job that has not run yet or is paused, for a one-off or for a custom schedule.
+    There is no warning for a job that has not run yet or is paused, for a one-off or for a custom schedule.
     """
     if old_text == new_text or state.newest is None or state.facts.active_pause(now_ms):
         return None
@@ -107,12 +107,14 @@ def _shared_period(old: Schedule, old_ms: int, new: Schedule, new_ms: int) -> tu
     period = _Period.around(old_ms, unit, old.tz)
     if period != _Period.around(new_ms, unit, new.tz):
         return None
-    # 01:00 and 23:00 of one date belong to different nights, so neither slot stands for the other. A monthly job
-    # usually takes its month from the slot, so for it, the calendar decides.
+    # 01:00 and 23:00 of one date belong to different nights, so neither slot stands for the other. That applies to any
+    # slots that are a whole period apart, less at most `_NIGHT`. Months are exempt: a monthly job usually works on the
+    # month of its `ctx.slot`, so slots on the 1st and the 31st would do the same month twice.
     apart = timedelta(milliseconds=abs(old_ms - new_ms))
     if unit != "month" and apart >= period.following - period.first - _NIGHT:
         return None
-    # 23:00 in London is 08:00 of the next day in Tokyo. Writing a time in another zone must not count as moving it.
+    # The slots must also share the period when both are read in one zone. For example, 23:00 in London on a month's
+    # last day is 08:00 on the 1st in Tokyo. Rewriting the schedule that way moves no slot, so it must not warn.
     for zone in (old.tz, new.tz):
         if _Period.around(old_ms, unit, zone) == _Period.around(new_ms, unit, zone):
             return unit, period

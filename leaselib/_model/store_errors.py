@@ -6,6 +6,7 @@ from leaselib.errors import StoreError
 class RejectionError(StoreError):
     """A server refused a request because of its configuration, but another server may take its place.
 
-    It is raised as transient, so an instance retries as quickly as in an outage. An instance that the store has never
-    served counts as misconfigured nevertheless.
+    Examples are a PostgreSQL proxy that rejects a connection, and a Redis Cluster node that denies access. Stores raise
+    this error with `transient=True`, so an instance retries as quickly as in an outage. But unlike other transient
+    errors, it can make the health check report `store_misconfigured` if the store has never answered the instance.
     """

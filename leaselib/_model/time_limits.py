@@ -1,30 +1,30 @@
 """Every time limit on a request to the store. Each follows from the job's lease or from `DEFAULT_TIMEOUT_S`.
 
 An application's call, such as `put_job`, has a limit for the whole request, because somebody is waiting for it. The
-limit of an instance's own request is for *silence*: the wait for a reply does not count once the reply has arrived. A
-handshake or a search with several round trips therefore works on a slow store, and an outage is noticed just as soon
-as on a quick one. `_util.patience` implements that.
+limit of an instance's own request is for *silence*: when a reply arrives, the time spent waiting for it is given back.
+With a limit of 5 s, a search with three round trips of 4 s each therefore succeeds, but an outage is still noticed
+after 5 s. `_util.patience` implements that.
 
 | request | limit | by default | applies to |
 | --- | --- | --- | --- |
 | an application's call or a command | its `timeout`, or `DEFAULT_TIMEOUT_S` | 10 s | the request |
 | a read for a page of the dashboard | `REQUEST_TIMEOUT_S` | 5 s | the request |
-| a heartbeat, and a probe that it waits for | `beat_timeout_ms` | 5 s | silence |
+| a heartbeat, or the ping that precedes it after an outage | `beat_timeout_ms` | 5 s | silence |
 | a claim, an outcome or a poll | `call_timeout_ms` | 10 s | silence |
-| a read for a handler | `call_timeout_ms` or `DEFAULT_TIMEOUT_S` | 10 s | silence |
+| a read that a handler makes through `ctx` | `call_timeout_ms` or `DEFAULT_TIMEOUT_S` | 10 s | silence |
 | the scan for overdue jobs | `DEFAULT_TIMEOUT_S` | 10 s | silence |
 | any other request of an instance, as for an alert | `REQUEST_TIMEOUT_S` | 5 s | silence |
 | an optional step of a request | `BRIEF_TIMEOUT_S`, or twice that | 1 or 2 s | see `Deadline.brief` |
 
 A batch has the shortest limit of its requests. If it starts or renews a lease, it also ends after `SLOW_BATCH_FACTOR`
-times that limit in all, because the lease runs meanwhile. If the poll for stored jobs has failed beside a claim,
-its next round is therefore sent without claims.
+times that limit in all, because the lease runs meanwhile. On a slow store, that total limit can fail a poll for stored
+jobs that shares its batch with a claim. After such a failure, the next poll is therefore sent without claims.
 
 On Redis Cluster, a frozen node can use up a batch's time. The scan for expired leases may then take up to
 `BRIEF_TIMEOUT_S` longer, to read the records on the other nodes.
 
-Do not raise a limit to suit a slow store. After a failover, a connection stays silent until its limit ends, so a longer
-one costs leases, and outcomes at a shutdown.
+Do not raise a limit to suit a slow store. After a failover, a request waits on its dead connection for the whole limit.
+With a longer limit, leases would expire meanwhile, and an instance that is shutting down could not record its outcomes.
 """
 
 from __future__ import annotations

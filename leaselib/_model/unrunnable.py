@@ -1,4 +1,4 @@
-"""Decide whether the note that an instance cannot run a stored job still explains anything.
+"""Decide whether to show the note that an instance cannot run a stored job. It is the metadata key `unrunnable`.
 
 An instance that can run the job removes the note. But the note has no time, and during a deploy an old instance can
 write it again after a new one has started the job. So once a job has run, the note counts only while work is waiting.
@@ -15,7 +15,10 @@ PICKUP_MS = 10_000
 
 
 def current_unrunnable_cause(state: JobState, now_ms: int, requested_ms: int = MIN_TIME_MS) -> str | None:
-    """Return why an instance cannot start a job's waiting work. Pass the time of its run requests if it is known."""
+    """Return why an instance cannot start a job's waiting work, or None.
+
+    `requested_ms` is when the job's run requests were first queued, if known. They count as waiting after `PICKUP_MS`.
+    """
     facts = state.facts
     cause = facts.unrunnable_cause
     if cause is None or state.newest is None:

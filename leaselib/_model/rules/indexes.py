@@ -4,18 +4,18 @@
 | --- | --- | --- |
 | `all` | not removed | 0 |
 | `code` | not removed and not stored | 0 |
-| `failed` | the run that ended last did not succeed | 0 |
+| `failed` | not removed, and the run that ended last did not succeed | 0 |
 | `lost` | not removed, with lost slots on record | when the last one was recorded |
-| `paused` | paused and not resumed | the end of the pause, which may have passed |
-| `overdue` | with a due slot | when the job becomes overdue |
-| `due` | stored, with a due slot; there is one such index per handler | when the slot can start |
+| `paused` | not removed, paused and not resumed | the end of the pause, which may have passed |
+| `overdue` | not removed, with a due slot, and not paused indefinitely | when the job becomes overdue |
+| `due` | stored, and otherwise like `overdue`; there is one such index per handler | when the slot can start |
 | `requested` | with a run request in any state | 0 |
 | `expires` | waiting to be deleted | when they may be deleted |
 | `running` | with an unfinished run | 0 |
 | `abandoned` | with an unfinished run that has an input and no live lease | 0 |
 
 The poll for stored jobs reads `abandoned` to find their dead runs. Every run of a stored job has an input, which holds
-its definition. Requiring one leaves out the scheduled runs of jobs in code, which the expired-lease scan finds.
+its definition. Requiring one excludes the scheduled runs of jobs in code, which the expired-lease scan finds.
 
 A store updates its indexes whenever it writes a job.
 

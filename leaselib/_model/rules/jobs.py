@@ -1,7 +1,8 @@
 """The rules for a job's own record: trimming, outcomes, due times, metadata updates and deletion.
 
-*Trimming* deletes a job's oldest runs, to limit its history. The *watermark* is the highest slot whose run was ever
-trimmed or purged. Its stored name is `floor_ms`, or `floor` on Redis.
+*Trimming* deletes a job's oldest runs, to limit its history. A *purge* is an operator's deletion of a job's runs. The
+*watermark* is the highest slot whose run was ever trimmed or purged. Its stored name is `floor_ms`, or `floor` on
+Redis.
 
 A deleted run must never start again. The job's record therefore has the watermark, and up to two ranges that contain
 all deleted slots. The ranges matter only when the store's clock has run ahead and been set back: the watermark is then
@@ -107,7 +108,7 @@ def record_trimmed(job: JobRecord, slots: tuple[int, ...], *, purged: bool = Fal
         return job._replace(floor_ms=last_ms)  # This extends the last range without a metadata write.
     bounds = trimmed_ranges(job)
     if purged and not bounds:
-        bounds = [MIN_TIME_MS, first_ms]  # A purge also rules out all earlier slots.
+        bounds = [MIN_TIME_MS, first_ms]  # If a purge is the job's first deletion, rule out all earlier slots too.
     for slot_ms in sorted(slots):
         bounds = _add_to_ranges(bounds, slot_ms)
     return job._replace(floor_ms=bounds[-1], metadata={**job.metadata, "ran": bounds})
@@ -174,7 +175,8 @@ def record_skip(
 ) -> JobRecord:
     """Return the job with a refused slot recorded. `newest_ms` is the slot of its newest run.
 
-    The latest reason for a slot replaces an earlier one. `overlap` is final, because it rules out a catch-up.
+    Nothing is recorded for a manual run, or for a job that has never run. The latest reason for a slot replaces an
+    earlier one, except that `overlap` is final, because it rules out a catch-up.
     """
     has_never_run = job.fence == 0
     if has_never_run or request.reason == "manual":
@@ -194,7 +196,11 @@ def record_skip(
 
 
 def failures_to_read(job: JobRecord, run: RunRecord) -> list[int]:
-    """Return the slots of the runs that `record_end` needs. Only the successful rerun of a failed job has any."""
+    """Return the slots of the failed runs that the store must read and pass to `record_end`.
+
+    The list is empty unless `run` is a successful rerun of a failed job. Such a rerun must not clear the job's failed
+    state if the work of a later slot has failed, and only the failed runs show which slot's work they did.
+    """
     if "failed" not in job.metadata or run.status != "success" or run.rerun_of_ms is None:
         return []
     return [slot_ms for slot_ms in job.metadata.get("failures", []) if slot_ms > run.original_ms]
