@@ -3,8 +3,9 @@
     slots       :10   :15   :20        :25
     run of :10  ...waits for a thread [=====]
 
-The slots :15 and :20 are its backlog. They run if that run is short, and are otherwise lost, because the job was not
-running when they came due. The slot :25 is an ordinary overlap.
+The slots :15 and :20 are its backlog. They wait briefly for that run (see `planner.held_until_ms`). If the run takes
+longer, they count as lost instead of skipped, because no run was in their way when they came due. The slot :25 is an
+ordinary overlap.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ def backlog_times(run: RunRecord) -> range:
 
 
 def end_of_backlog_ms(state: JobState, schedule: Schedule, refused_ms: int, now_ms: int) -> int:
-    """Return the last slot of a live run's backlog if that has a refused slot, or else that slot itself.
+    """Return the last slot to give up together with `refused_ms`, which the store has refused as an overlap.
 
-    These slots are given up together. If each waited for the run in turn, the job could stay behind for good.
+    If that slot is in a live run's backlog, the rest of the backlog is given up too. If each slot waited for the run in
+    turn, the job could stay behind for good. In any other case, return `refused_ms`.
     """
     if state.facts.due_ms != next_slot_ms(schedule, refused_ms):
         return refused_ms  # The job has moved on, or has another schedule.

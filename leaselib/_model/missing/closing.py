@@ -40,7 +40,10 @@ class _Failure(NamedTuple):
 def close_failures(
     state: JobState, runs: Mapping[int, RunRecord], done_slots: set[int], *, extra_runs_before_ms: int
 ) -> MetadataChanges:
-    """Return the changes that drop the failures of slots that are done, of old extra runs and of redundant reruns."""
+    """Return the changes that drop the failures of `done_slots`, and redundant failed reruns.
+
+    Failed extra runs before `extra_runs_before_ms` are dropped too. They are not missing work.
+    """
     closed_slots = set(done_slots)
     for extra_run in runs.values():
         if extra_run.slot_ms < extra_runs_before_ms and extra_run.is_extra:
@@ -66,14 +69,14 @@ def _listed_failures(state: JobState, runs: Mapping[int, RunRecord]) -> list[_Fa
     listed = []
     for run_ms in state.facts.failure_slots:
         run = runs.get(run_ms)
-        # Only the run says which slot it reran. Without it, assume a first try, which is never dropped as redundant.
+        # Only the run says which slot it reran. Without the run, assume no rerun, so that it is not redundant.
         original_ms = run_ms if run is None else run.original_ms
         listed.append(_Failure(run_ms, original_ms, run))
     return listed
 
 
 def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list[_Failure]:
-    """Leave out the failed reruns of slots that are listed anyway. They could push other slots off the bounded list."""
+    """Omit the failed reruns of slots that are listed anyway. They could push other slots off the bounded list."""
     newest_rerun_ms = max((failure.run_ms for failure in failures if failure.is_rerun), default=None)
     last_try_of = {failure.original_ms: failure for failure in failures}
     kept = []
@@ -83,9 +86,9 @@ def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list
         if not failure.is_rerun:
             is_needed = True
         elif failure.run_ms == newest_rerun_ms:
-            is_needed = True  # It has the job's latest error, and a bulk rerun continues after its slot.
+            is_needed = True  # It has the job's latest error, and the next repair continues after its slot.
         elif run is not None and run.was_cancelled and failure == last_try_of[slot_ms]:
-            is_needed = True  # It keeps its slot out of repairs.
+            is_needed = True  # It shows that the slot was cancelled, so that repairs omit the slot.
         else:
             is_needed = slot_ms not in listed_by_kept_failure and not ranges.contains(state, slot_ms)
         if not is_needed:

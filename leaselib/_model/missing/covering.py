@@ -2,13 +2,14 @@
 
 | job | a success covers | see |
 | --- | --- | --- |
-| without `ctx` | all earlier slots, but only once a repair has requested its single call | `serves_single_call` |
-| with `covers_missed` | all earlier slots, unless it reruns an old one | `times_under_covers_missed` |
+| without `ctx` | all earlier slots, but only once a repair has been requested (see below) | `serves_single_call` |
+| with `covers_missed` | all earlier slots, unless the success is a rerun | `times_under_covers_missed` |
 | one-off | its earlier tries, but not the slots from a time when it recurred | `_cover_earlier_tries` |
 | any other | nothing | |
 
 All calls of a function without `ctx` are alike, so a repair requests one rerun for all its slots: the *single call*.
-`is_repaired_by_one_run` is about the next two rows instead, which the record identifies without any request.
+This module recognizes such a job by that run request. A job with `covers_missed` and a one-off need no request, because
+their record identifies them. `kinds.is_repaired_by_one_run` tests for those two.
 """
 
 from __future__ import annotations
@@ -50,7 +51,8 @@ def done_until_ms(success: RunRecord) -> int:
     was_imported = success.runner == IMPORT_RUNNER  # Its start is that of the import, which has done no work.
     if success.attempt == 1 or was_imported:
         return success.slot_ms
-    return max(success.slot_ms, success.start_of_attempt_ms(success.attempt))  # Slots may have been lost before that.
+    # A later attempt calls the function again, so it also does the work of the slots that were lost before its start.
+    return max(success.slot_ms, success.start_of_attempt_ms(success.attempt))
 
 
 def cover_all_before(state: JobState, until_ms: int) -> MetadataChanges:
@@ -66,7 +68,7 @@ def cover_all_before(state: JobState, until_ms: int) -> MetadataChanges:
 
 
 def times_under_covers_missed(state: JobState, run: RunRecord | None) -> range:
-    """Return the period whose work a run has done, given that its job has `covers_missed`."""
+    """Return the times of the slots whose work a run has done, given that its job has `covers_missed`."""
     if run is None or run.status != "success":
         return range(0)
     if run.rerun_of_ms is not None:  # The option does not apply to a rerun, but the job may also be a one-off.
@@ -104,7 +106,7 @@ def _times_of_earlier_tries(state: JobState, success: RunRecord) -> range:
 
 
 def _drop_covered(state: JobState, covered: range, lost_times: range) -> MetadataChanges:
-    """Return the changes that drop the ranges within `lost_times`, and the reruns and failures within `covered`."""
+    """Return the changes that drop the ranges that end in `lost_times`, and the reruns and failures in `covered`."""
     kept = [entry for entry in state.facts.missing_ranges if entry.last_ms not in lost_times]
     changes = ranges.replace(state.facts, kept)
     changes |= _drop_queued_reruns(with_changes(state, changes), covered)

@@ -1,4 +1,8 @@
-"""Which failed runs a job's record keeps, and which of them are *open*, meaning that their work is still missing."""
+"""Decide which of the failed runs in a job's record are *open*, meaning that their work is still missing.
+
+A failure can stay in the record after its work has been done, as when a job with `covers_missed` has since succeeded.
+A missed one-off has no run, but counts as a failure too. See `missed_last_slot_ms`.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +27,12 @@ def kept_failure_slots(state: JobState) -> list[int]:
 
 
 def has_unrecorded_failure(state: JobState) -> bool:
-    """Return whether the newest run failed under a release that did not record outcomes. Registration adds it."""
+    """Return whether the newest run failed under an old version of leaselib, which did not write `failures`.
+
+    The job's registration then adds the run to `failures`. See `edits.record_failure_of_old_release`.
+    """
     newest = state.newest
+    # Those versions wrote neither a definition nor an imported schedule to the record.
     records_outcomes = state.facts.is_defined or registry.IMPORTED_SCHEDULE_KEY in state.metadata
     if newest is None or records_outcomes or newest.rerun_of_ms is not None:
         return False
@@ -59,7 +67,7 @@ def find_open_failures(state: JobState, failures: list[RunRecord], last_success:
         return slot_failures[-1:]
     schedule = schedule_of(state)
     if isinstance(schedule, At) and last_success is not None and last_success.slot_ms >= schedule.slot_ms:
-        # The one-off has succeeded. A later try exists if it was then put again for a past time.
+        # The one-off has succeeded. It can still have later failures, if it was then stored again for a past time.
         return [run for run in slot_failures if run.original_ms > last_success.slot_ms]
     return slot_failures
 
@@ -78,13 +86,13 @@ def _failures_of_slots(failures: list[RunRecord]) -> list[RunRecord]:
 
 
 def missed_last_slot_ms(state: JobState, now_ms: int) -> int | None:
-    """Return the last slot of a schedule, such as a one-off, if it can no longer start and no run has followed it."""
+    """Return a schedule's last slot, such as a one-off's time, if it can no longer start and no run has followed it."""
     facts = state.facts
     skip, schedule = facts.last_skip, schedule_of(state)
     if facts.due_ms is None and skip is not None and skip.reason == "missed":
         slot_ms = skip.slot_ms  # An instance has given it up, and no slot has become due since.
-    elif facts.is_stored or facts.has_deleted_runs:  # Its run may have been deleted.
-        return None
+    elif facts.is_stored or facts.has_deleted_runs:
+        return None  # The lack of a run proves nothing here, because the run may have been deleted.
     elif isinstance(schedule, At) and now_ms > schedule.slot_ms + (facts.overdue_after_ms or 0):
         slot_ms = schedule.slot_ms  # It was in the past when the job was first registered, so it is not listed as lost.
     else:

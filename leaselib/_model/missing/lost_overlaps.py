@@ -1,6 +1,8 @@
-"""Which slot must be listed as lost, although the store has recorded it as an ordinary overlap.
+"""Find a slot that the store has recorded as an ordinary overlap, but that must be listed as lost.
 
-The store refuses a `backlog` or `displaced` slot as it does any other slot during a run, and records the last refusal.
+A slot is skipped on purpose if an earlier slot's run is still going on. But it is lost if it was already due when that
+run started (see `backlog.py`), or if it was displaced (see `displaced.py`). The store does not tell these cases apart.
+It records the last refused slot as an overlap, and an instance corrects that afterwards.
 """
 
 from __future__ import annotations
@@ -13,10 +15,10 @@ from leaselib.schedules import Schedule
 
 
 def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) -> int | None:
-    """Return the last skipped slot if it was displaced, or in a `backlog`.
+    """Return the last skipped slot if it was displaced, or was already due when the run in its way started.
 
-    The record shows this until another run starts. After that, only the instance whose claim was refused knows it,
-    and passes that slot as `known_ms`.
+    `state` includes that run only until it has ended and another has started. After that, only the instance whose claim
+    was refused knows that the slot is lost, and passes the slot as `known_ms`.
     """
     skip = state.facts.last_skip
     if skip is None or skip.reason != "overlap":
@@ -34,8 +36,9 @@ def unlisted_slot_ms(state: JobState, schedule: Schedule, known_ms: int | None) 
 def _has_displaced(facts: JobFacts, schedule: Schedule, run: RunRecord, slot_ms: int) -> bool:
     """Return whether a skipped slot is the one that a run has displaced.
 
-    Suppose that the example in `displaced` is rescheduled to every ten minutes at :21. Then :20 looks like the first
-    slot during the run. Only the list, which already has :15, shows that it was not.
+    Suppose that a job runs every five minutes, and a rerun that starts at :11 displaces :15 and overlaps :20. At :21,
+    the job is changed to every ten minutes. Now :20 looks like the first slot during the rerun. Only the list of lost
+    slots, which already has :15, shows that it was not.
     """
     schedule_since_ms = facts.since_ms or 0
     if facts.override is not None:

@@ -6,8 +6,8 @@
   a range, or both.
 - A *failure* is an unsuccessful run that the job's record keeps. It is *open* while its work is missing, and its
   original slot is then an *open slot*.
-- A *range* is an entry in the record's list of lost slots and old failures. Its slots stay missing without any run.
-  A slot in a range is also open if its rerun has failed.
+- A *range* is an item in the record's list of lost slots and old failures. Its slots stay missing even if the history
+  has no run for them. A slot in a range is also open if its rerun has failed.
 - A *try* is a scheduled run of a one-off: the one at its own time, or a later one that `ctx.retry_later()` asked for.
   Each try has its own slot, but all of them do the same work. A rerun is not a try.
 """
@@ -109,8 +109,8 @@ class Review(NamedTuple):
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot still needs a rerun.
 
-        Every missing slot does. If no slot is open, so does the slot that makes the job count as failed. For example,
-        a failed extra run leaves no work missing, but a caller may repeat it.
+        Every missing slot does. If no slot is open, `last_error_slot_ms` does too. For example, a failed extra run
+        leaves no work missing, but a caller may repeat that run.
         """
         work = self.work(now_ms)
         return slot_ms in work or (not work.open_slots and slot_ms == self.last_error_slot_ms())
@@ -121,7 +121,10 @@ class Review(NamedTuple):
         return max(slots - self.cancelled_slots(), default=None)
 
     def last_error_slot_ms(self) -> int | None:
-        """Return the slot that makes the job count as failed. A caller who names the job may repeat it."""
+        """Return the last failure's slot if the job `counts_as_failed`. A caller who names only the job may rerun it.
+
+        For a one-off, return the slot only if that failure was a cancellation, which `latest_slot_ms` omits.
+        """
         if not self.failures or not counts_as_failed(self.state):
             return None
         if is_one_off(self.state) and not self.failures[-1].was_cancelled:
@@ -138,7 +141,9 @@ class Review(NamedTuple):
     def lacks_older_failures(self) -> bool:
         """Return whether a job may have failed slots that its record no longer keeps.
 
-        Old failures move to the ranges only if each slot needs its own call, and release 0.7 did not move them.
+        That is possible if `failures` in the record is full, or if some of those runs have been deleted. Old failures
+        move to the ranges only if each slot needs its own call, and release 0.7 did not move them. Older failures do
+        not matter for a job that one run repairs.
         """
         kept_count = len(self.state.facts.failure_slots)
         is_incomplete = kept_count == rules.MAX_KEPT_FAILURES or len(self.failures) < kept_count
@@ -152,7 +157,7 @@ class Review(NamedTuple):
             return with_changes(self.state, {"failures": None, "done_until": None})
         kept_runs = []
         for run in self.failures:
-            if run in self.open_failures or run.was_cancelled:  # A cancelled rerun keeps its slot out of repairs.
+            if run in self.open_failures or run.was_cancelled:  # Repairs must still omit a cancelled slot.
                 kept_runs.append(run.slot_ms)
         return with_changes(self.state, {"failures": kept_runs or None})
 

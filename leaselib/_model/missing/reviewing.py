@@ -27,18 +27,19 @@ REVIEWED_RUNS = 100
 
 
 def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
-    """Return the requests for the runs that `review` needs: those of ended reruns, and the kept failures.
+    """Return the requests for the runs that `review` needs: those of ended reruns, and the failures in the record.
 
-    Once a job has had a manual run, a kept failure may concern work that has succeeded before or since. Only the
-    history shows this, so `searched_runs` of it are read too. The same holds for the last success of a function
-    without `ctx`.
+    In two cases, also read the latest `searched_runs` of the history, because only the history shows a success:
+
+    - The job has failures and has had a manual run. The failed work may then have succeeded before or since.
+    - The function may lack `ctx`, so that its last success may have done the missing work.
     """
     run_slots = {run_ms for run_ms, _ in successes.ended_reruns(state)}
     run_slots.update(state.facts.failure_slots)
     has_manual_run = LAST_REQUEST_KEY in state.metadata
     if state.newest is not None:
         run_slots.discard(state.newest.slot_ms)  # The state has that run already.
-        has_manual_run |= state.newest.is_extra  # A caller that claims its own run makes no request.
+        has_manual_run |= state.newest.is_extra  # A caller that claims the run itself stores no run request.
 
     requests: list[Request[Any]] = [GetRun(state.job, slot_ms) for slot_ms in sorted(run_slots)]
     may_be_repaired = has_manual_run and bool(state.facts.failure_slots)
@@ -68,7 +69,9 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
     failures = [runs.by_slot[slot_ms] for slot_ms in kept_failure_slots(after) if slot_ms in runs.by_slot]
     open_failures = find_open_failures(after, failures, runs.last_success)
 
-    done_ms = state.facts.done_until_ms or rules.MIN_TIME_MS  # From a late success, which the history lacks.
+    # For a function without `ctx`, find the time before which all work is done. The record has such a time if a handler
+    # succeeded after its run had been ended, because the history does not show that success.
+    done_ms = state.facts.done_until_ms or rules.MIN_TIME_MS
     for success in runs.successes:
         done_ms = max(done_ms, done_until_ms(success))
     return Review(after, failures, open_failures, changes, done_ms)

@@ -13,7 +13,7 @@ from leaselib._util.suggestions import suggest_command
 NEEDS_NO_RERUN = "The job's next success does this work, so it needs no rerun."
 """The explanation in the `skip` event when a job with `covers_missed` loses slots."""
 NOT_A_SLOT = "No thread was free for this manual run. Request it again."
-"""The explanation in the `skip` event of a refused `run_now()`, which adds nothing to the list."""
+"""The explanation in the `skip` event of a refused `run_now()`. That run is no scheduled slot, so no slot is lost."""
 
 
 def describe(ranges: Iterable[MissingRange], failed_slots: Iterable[int] = ()) -> str:
@@ -55,6 +55,7 @@ def describe_change_to_recurring(state: JobState) -> str | None:
     The record does not show whether they were its tries, or are from a time when it recurred. So none is dropped.
     """
     facts = state.facts
+    # If the one-off counts as failed, its last failure was already missing work, and so needs no warning.
     earlier_failures = facts.failure_slots[:-1] if facts.has_failed else facts.failure_slots
     if not earlier_failures:
         return None

@@ -33,13 +33,13 @@ Part = Literal["all", "lost", "failed", "none"]
 
 
 class MissingWork:
-    """Slots that need a rerun. Each appears once, although a slot in a range is open too if its rerun has failed.
+    """Slots that need a rerun. Each appears once, even a lost slot whose rerun has also failed.
 
     `Review.work` gives all of them. `MissingWork(state)` needs no runs, and so has only the ranges.
 
     Attributes:
-        open_slots: The result of `Review.open_slots`.
-        ranges: The ranges of lost slots and of old failures.
+        open_slots: The slots of the failures in the record that still need a rerun, from `Review.open_slots`.
+        ranges: The stored ranges of consecutive slots that were lost, or whose failed runs have left the history.
         failures: The open slots that are in none of those ranges, oldest first.
     """
 
@@ -60,7 +60,7 @@ class MissingWork:
         return any(span.has(slot_ms) for span in self._spans)
 
     def slots(self, after_ms: int = MIN_TIME_MS) -> Iterator[int]:
-        """Yield each slot after a time, oldest first. Leave out each range whose inner slots are unknown."""
+        """Yield each slot after a time, oldest first. Omit each range whose inner slots are unknown."""
         failures = [slot_ms for slot_ms in self.failures if slot_ms > after_ms]
         spans = [span.slots(after_ms) for span in self._spans if span.entry.last_ms > after_ms]
         return (slot_ms for slot_ms, _ in groupby(heapq.merge(failures, *spans)))  # Ranges can overlap.
@@ -87,7 +87,7 @@ class MissingWork:
 
     @property
     def has_unknown_slots(self) -> bool:
-        """Whether `slots` leaves out a range, because its schedule is unknown or custom."""
+        """Whether `slots` omits a range, because its schedule is unknown or custom."""
         return not all(span.has_known_slots for span in self._spans)
 
     @property
