@@ -1,1 +1,1 @@
-"""How an instance takes part in the fleet: presence, registration, operator actions and the scan election."""
+"""How an instance takes part in the fleet: presence reports, registration, operator actions and the scan election."""
