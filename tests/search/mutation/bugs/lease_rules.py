@@ -5,7 +5,7 @@ from tests.search.mutation.table import edit
 
 edit(
     "scan_resumes_a_run_that_the_start_has_left",
-    "_core.jobs.planning:_is_left_at_start",
+    "_core.jobs.planning:_is_ignored_dead_run",
     "return was_dead_at_start and not plan.takeovers",
     "return False",
     LeaseRules(),
@@ -75,7 +75,7 @@ edit(
 )
 edit(
     "run_that_dies_after_the_start_is_left",
-    "_core.jobs.planning:_is_left_at_start",
+    "_core.jobs.planning:_is_ignored_dead_run",
     "return was_dead_at_start and not plan.takeovers",
     "return not plan.takeovers",
     LeaseRules(),
