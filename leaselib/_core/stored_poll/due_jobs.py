@@ -23,7 +23,7 @@ class DueJobs:
         self._retry_unloadable_jobs(now_ms)
         enqueued, instance.enqueued = instance.enqueued, {}
         for handler in instance.handlers:
-            instance.attendance.watching_since_ms(handler, store_ms)  # The first call starts the count.
+            instance.attendance.watching_since_ms(handler, store_ms)  # The first call stores when the handler arrived.
             pause = instance.handler_pauses.get(handler)
             is_paused = pause is not None and pause.is_active(store_ms)
             if is_paused or HANDLER_PREFIX + handler in hung:
@@ -32,13 +32,14 @@ class DueJobs:
             if handler not in self._scans:
                 self._scans[handler] = DueScan(instance, handler)
             scan = self._scans[handler]
-            # Not in a backlog, where it would wait anyway, and not if it could be on another shard than the pauses.
+            # Load the job that this process has just enqueued together with the poll, to save a round trip. In a
+            # backlog, the job would wait anyway. On a sharded store, it could be read before the handlers' pauses.
             if handler in enqueued and not scan.has_more and not instance.poll_shard.is_sharded:
                 instance.poll_shard.jobs_to_prefetch.append(enqueued[handler])
             scan.start_round(now_ms)
 
     def _retry_unloadable_jobs(self, now_ms: int) -> None:
-        """Let the scans see the jobs that were set aside: each after its backoff, and all after an outage."""
+        """Let the scans see the jobs that could not be loaded: each after its backoff, and all after an outage."""
         instance = self._instance
         recovery_ms = max(shard.health.recovered_ms or 0 for shard in instance.shards)
         if recovery_ms != self._last_recovery_ms:
@@ -47,14 +48,14 @@ class DueJobs:
         instance.load_backoffs.prune(now_ms)
 
     def scans_to_continue(self, now_ms: int) -> list[DueScan]:
-        """Return the scans that should continue now. Jobs that are still being loaded will need threads first."""
+        """Return the scans to continue now. None continues while jobs are loading, as those need threads first."""
         scans = [scan for scan in self._scans.values() if scan.has_more]
         if not scans or self._instance.poll_shard.stopping or self._is_loading_jobs(now_ms):
             return []
         return [scan for scan in scans if scan.needs_more(now_ms)]
 
     def _is_loading_jobs(self, now_ms: int) -> bool:
-        """Return whether any job is about to be loaded. Those of a slow or failed shard must not hold up the others."""
+        """Return whether any job is about to be loaded. Ignore a slow or failed shard, lest it delay the others."""
         if self._instance.awaiting_shard_lookup:
             return True
         for shard in self._instance.shards:

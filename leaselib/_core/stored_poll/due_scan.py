@@ -1,4 +1,10 @@
-"""Reads one handler's `due` index, and loads about as many jobs as this instance can start soon."""
+"""Read one handler's `due` index, and load about as many jobs as this instance can start soon.
+
+A backlog can be too large for memory, so a scan has a *budget*: how many due jobs may wait for a thread. Suppose that
+10,000 jobs are due, and the budget is 80. The scan loads the oldest 80, and stops with `has_more`. Once at most 40 are
+waiting, the next scan begins. It counts those that still wait against its budget, and loads more for the rest, its
+*room*. Jobs that are loaded before they are due count against `MAX_EARLY_JOBS` instead.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +44,11 @@ class Cursor(NamedTuple):
 class DueScan:
     """Keeps the oldest due jobs loaded. One page is outstanding at a time.
 
-    Only the jobs at the head of the index count as enough. Loaded jobs with later slots must not keep older ones out.
+    A waiting job uses up room only when the scan reaches it in the index. If all loaded jobs counted, those with later
+    slots could fill the budget and keep older jobs from being loaded.
 
     Attributes:
-        has_more: Whether the last scan ended because enough jobs were loaded. It is False during a scan.
+        has_more: Whether the last scan ended at a due job for which it had no room. It is False during a scan.
     """
 
     def __init__(self, instance: InstanceState, handler: str) -> None:
@@ -54,7 +61,8 @@ class DueScan:
         # The entries that were loaded in this round. They are not loaded again, even if nothing came of it.
         self._loaded: set[IndexedJob] = set()
         self._loaded_in_last_round = 0
-        self._expected_waiting = 0  # After the last scan. Another one is of no use until fewer jobs wait.
+        # How many jobs wait for a thread once the last scan's are loaded. Another scan is of no use until fewer wait.
+        self._expected_waiting = 0
 
     def start_round(self, now_ms: int) -> None:
         """Scan as part of a periodic poll."""
@@ -66,7 +74,7 @@ class DueScan:
         self.scan(now_ms)
 
     def needs_more(self, now_ms: int) -> bool:
-        """Return whether a scan that `has_more` should go on before the next round: half of its jobs have started."""
+        """Return whether to scan again before the next round: jobs have started, and at most half the budget waits."""
         waiting = self._waiting(now_ms)
         return 2 * waiting <= self._budget() and waiting < self._expected_waiting
 
@@ -74,6 +82,7 @@ class DueScan:
         """Begin a scan, unless one is in progress."""
         if not self._in_progress:
             budget = self._budget()
+            # In a backlog, the scan stops after about `budget` jobs, so a smaller page is enough.
             limit = min(2 * budget, PAGE_SIZE) if self.has_more else PAGE_SIZE
             self.has_more = False
             self._expected_waiting = self._waiting(now_ms)
@@ -109,7 +118,10 @@ class DueScan:
         self._read_page(following, room_left, PAGE_SIZE, now_ms)
 
     def _load_jobs(self, entries: Iterable[IndexedJob], room: int, now_ms: int) -> int | None:
-        """Load jobs while `room` more due ones may wait. Return what is left of it, or None if a job did not fit."""
+        """Load the jobs of `entries`, with `room` for that many due ones.
+
+        Return the remaining room, or None if the scan must stop because a job did not fit.
+        """
         instance = self._instance
         store_ms = instance.poll_shard.store_ms(now_ms)
         loaded_count = sum(len(shard.stored_jobs) + len(shard.stale_jobs) for shard in instance.shards)
@@ -122,8 +134,8 @@ class DueScan:
                 self.has_more = is_due
                 return None
             job = instance.find_job(entry.job)
-            if job is not None and _is_planned(job, entry):
-                waits_for_worker = job.next_claim is not None and job.next_claim.ticket is not None
+            if job is not None and _needs_no_load(job, entry):
+                waits_for_worker = job.next_claim is not None and job.next_claim.ticket is not None  # See `dispatcher`.
                 if waits_for_worker:
                     room -= 1
             elif entry not in self._loaded:
@@ -160,5 +172,6 @@ class DueScan:
         self.has_more = False
 
 
-def _is_planned(job: LoadedJob, entry: IndexedJob) -> bool:
+def _needs_no_load(job: LoadedJob, entry: IndexedJob) -> bool:
+    """Return whether a loaded job already awaits a plan, or has a claim for the entry's slot or an earlier one."""
     return job.planning.is_needed or (job.next_claim is not None and job.next_claim.slot_ms <= entry.time_ms)

@@ -26,6 +26,7 @@ def _on_pauses(instance: InstanceState, entries: list[Entry], now_ms: int) -> No
     instance.on_stored_jobs_changed()
     for shard in instance.shards:
         for job in shard.stored_jobs.values():
+            # A claim that has a thread may have been sent, so it is not withdrawn. Its run can start despite the pause.
             may_be_in_flight = job.next_claim is not None and job.next_claim.reservation is not None
             if job.source in changed and not may_be_in_flight:
                 shard.replan(job, now_ms)

@@ -68,17 +68,18 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._started_late = late_ms > self._interval_ms
         self._abandoned.allow_for_suspension(self._shard.health.main.overslept_ms(late_ms, now_ms))
         self._due.start_round(now_ms)
-        # In this order, a job that was put after its handler was paused is never found without that pause.
+        # Read the pauses after the due jobs. If a job that is found was stored during a pause, the pause is found too.
         read_handler_pauses(self._instance)
-        if self._may_have_missed_heartbeats():
+        if self._may_have_missed_running_jobs():
             self._running.read()
         self._rewind.step()
         super().start_round(late_ms, now_ms)
 
-    def _may_have_missed_heartbeats(self) -> bool:
-        """Return whether a job may be running whose short heartbeat calls for faster rounds than this poll knows of.
+    def _may_have_missed_running_jobs(self) -> bool:
+        """Return whether a job may be running that this instance has never loaded.
 
-        At the default pace, each job is loaded before it starts. A new instance or a slower poll can miss it.
+        That job's heartbeat may be short, and call for more frequent rounds. At the default pace, each job is loaded
+        before it starts. A new instance or a slower poll can miss a job.
         """
         return not self._running.were_read or self._round_ms() > _DEFAULT_INTERVAL_MS
 
@@ -91,6 +92,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         if not was_held_up:
             self._abandoned.load(response)
             return
-        # Either the store is slow, or this process was suspended, perhaps with the runners on its machine.
+        # Either the store is slow, or this process was suspended, perhaps with the runners on its machine. Those
+        # runners may be alive, so give them one heartbeat to renew their leases before a takeover.
         heartbeat_ms = min(handler.options.heartbeat_ms for handler in self._instance.handlers.values())
         self._abandoned.load_if_still_dead(response, heartbeat_ms, now_ms)

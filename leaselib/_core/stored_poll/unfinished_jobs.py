@@ -12,7 +12,7 @@ PAGE_SIZE = 500
 
 
 class RunningJobs:
-    """Loads each running job once, to learn its heartbeat. A short one makes the poll more frequent."""
+    """Loads each running job once, so that `StoredJobPoll.job_added` can poll more often if its heartbeat is short."""
 
     def __init__(self, instance: InstanceState) -> None:
         self._instance = instance
@@ -51,7 +51,10 @@ class AbandonedJobs:
         self._turn_page(page)
 
     def load_if_still_dead(self, page: FoundJobs, renewal_ms: int, now_ms: int) -> None:
-        """Load only the jobs that an earlier round has found too, and whose runners have had this long to renew."""
+        """Load only the jobs that an earlier round has found too, once their runners have had `renewal_ms` to renew.
+
+        This replaces `load` after a delayed round, because whatever delayed it may also have delayed the heartbeats.
+        """
         names = {name for _, name in page.jobs}
         still_dead = self._suspects & names
         if not names:
