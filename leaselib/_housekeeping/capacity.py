@@ -1,4 +1,4 @@
-"""Warn before a store is full. The instances share one entry, so that they neither check nor warn once each."""
+"""Warn before a store is full. The instances share one entry, so that they do not all repeat the check and warning."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LastWarning(NamedTuple):
     lowest_ratio: float = 0
 
     def needs_another(self, ratio: float, now_ms: int) -> bool:
-        """Return whether to warn again. A usage that stays level, or hovers around the threshold, is no news."""
+        """Return whether to warn again. A level usage, or one that hovers at the threshold, awaits the reminder."""
         has_grown = ratio - self.lowest_ratio >= NOTABLE_GROWTH
         is_reminder_due = abs(now_ms - self.at_ms) >= REMINDER_INTERVAL_MS
         return has_grown or is_reminder_due
@@ -67,7 +67,7 @@ class CapacityCheck:
         return True
 
     def run(self, warn: Callable[[Finding], None]) -> None:
-        """Read the usage, and warn if that is news. This opens a connection, so the scan must have closed its own."""
+        """Read the usage, and warn if needed. This opens a connection, so the overdue scan must have closed its own."""
         usage = self._store._read_usage(REQUEST_TIMEOUT_S)
         if usage is None:
             return

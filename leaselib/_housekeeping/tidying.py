@@ -1,7 +1,8 @@
 """Hide dropped jobs and delete what is no longer needed. This is the second half of the overdue scan.
 
-Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. It therefore hides such
-a job and leaves everything that decides what runs, until the job has been gone for 30 days. See `registry.hiding`.
+Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. So such a job is at
+first only hidden from lists and alerts. Its definition, due time and runs stay until it has been gone for 30 days. See
+`registry.hiding`.
 
 `_model.registry` defines the terms registration, registrant and group.
 """
@@ -28,20 +29,20 @@ RETENTION_MS = 600_000
 """How long expired run requests and orphaned progress reports are kept."""
 SILENT_INSTANCE_RETENTION_MS = 3_600_000
 """How long an instance that has stopped reporting keeps its registrations, because it may only be cut off."""
-TIDY_INTERVAL_MS = 3_600_000
+CLEAN_UP_INTERVAL_MS = 3_600_000
 """How often all jobs that are defined in code are examined while the running instances stay the same."""
 
 
 def clean_up(scan: Scan) -> None:
     """Do each kind of housekeeping for as long as the scan may continue. Deletion can take longest, so it is last."""
-    steps = (_tidy_code_jobs, _delete_old_requests, _delete_old_entries, delete_expired_jobs)
+    steps = (_clean_up_code_jobs, _delete_old_requests, _delete_old_entries, delete_expired_jobs)
     for step in steps:
         if scan.should_continue():
             step(scan)
 
 
 def _rewind(job: DefinedJob, now_ms: int) -> MetadataChanges:
-    """Return the change that moves a job's due time back, if that time skips slots of the schedule in force.
+    """Return the change that moves a job's due time back, if that time skips slots of the schedule in effect.
 
     Suppose that a deploy changes a job from daily to hourly, and an old instance makes one more claim. That claim sets
     the due time to tomorrow. The `overdue` index follows the due time, so the scan would not notice until then that
@@ -60,7 +61,7 @@ def _rewind(job: DefinedJob, now_ms: int) -> MetadataChanges:
     return {"due": first_ms}
 
 
-def _tidy_code_jobs(scan: Scan) -> None:
+def _clean_up_code_jobs(scan: Scan) -> None:
     """Hide the jobs that a deploy dropped and delete dead registrations. Skip this if nothing changed."""
     progress = scan.progress
     # `progress.code` is a cursor in the index of the jobs in code. A pass over that index can take several scans.
@@ -74,7 +75,7 @@ def _tidy_code_jobs(scan: Scan) -> None:
     finished = False
     try:
         for names in walk:
-            _tidy(scan, names)
+            _clean_up_jobs(scan, names)
         finished = walk.finished
     finally:
         progress.code = walk.next_start()
@@ -85,18 +86,18 @@ def _tidy_code_jobs(scan: Scan) -> None:
 def _digest_of_circumstances(fleet: Fleet, now_ms: int) -> str:
     """Return a text that changes when the jobs in code need another pass.
 
-    Whether a job seems dropped depends on whether its last instance has stopped, and on `Fleet.has_successor`, which
-    uses these facts about the running instances. The time is included for what changes while they stay the same, such
-    as the age of a silent instance.
+    A job seems dropped if its last instance has stopped, and a newer instance of the same application runs without it
+    (`Fleet.has_successor`). The digest has the facts about instances that this depends on. It also has the current
+    hour, because some things change while the instances stay the same, such as the age of a silent instance.
     """
     running = sorted(
         (registrants_of(one), one.report and one.report.related_groups, is_registering(one)) for one in fleet.running
     )
     stopped_count = sum(instance.stopped for instance in fleet.instances)
-    return short_digest(repr((running, stopped_count, now_ms // TIDY_INTERVAL_MS)))
+    return short_digest(repr((running, stopped_count, now_ms // CLEAN_UP_INTERVAL_MS)))
 
 
-def _tidy(scan: Scan, names: list[str]) -> None:
+def _clean_up_jobs(scan: Scan, names: list[str]) -> None:
     updates: list[tuple[DefinedJob, MetadataChanges]] = []
     for job in scan.read(names, refresh_fleet=True):
         if job.dropped or _has_lost_all_registrants(job):
@@ -111,8 +112,8 @@ def _tidy(scan: Scan, names: list[str]) -> None:
 def _has_lost_all_registrants(job: DefinedJob) -> bool:
     """Return whether a job still counts as defined, although no registration in its record has a definition.
 
-    This follows from the record alone. In contrast, `job.dropped` is judged by the instances that have or had the job,
-    and is false for a listed job without any.
+    This follows from the record alone. In contrast, `job.dropped` is judged by the instances that have or had the job.
+    If no such instance is known, `job.dropped` is false, unless the job has already been hidden or deleted.
     """
     return job.state.facts.is_defined and not job.versions
 
@@ -139,7 +140,10 @@ def _is_gone(instance: Instance, cutoff_ms: int) -> bool:
 
 
 def _delete_old_requests(scan: Scan) -> None:
-    """Dispose of the run requests of callers that did not wait for the result. Instances close the queued ones."""
+    """Dispose of the run requests that expired a while ago, because their callers did not wait for the result.
+
+    A queued request, such as that of a repair, never expires. An instance removes it after its run.
+    """
     cutoff_ms = scan.now_ms - RETENTION_MS
     for names in Walk(scan, "requested", START):
         updates: list[tuple[DefinedJob, MetadataChanges]] = []

@@ -30,7 +30,7 @@ def alerts_wait_for_a_catch_up_forever(original, *args):
     return True
 
 
-@wrapper("_housekeeping.overdue:_is_news", Workday("L19"))
+@wrapper("_housekeeping.overdue:_needs_report", Workday("L19"))
 def every_scan_repeats_its_alerts(original, *args):
     return True
 
@@ -48,7 +48,7 @@ def housekeeping_ends_pauses(original, scan, updates):
 
 edit(
     "housekeeping_uses_a_stale_list_of_instances",
-    "_housekeeping.tidying:_tidy",
+    "_housekeeping.tidying:_clean_up_jobs",
     "refresh_fleet=True",
     "refresh_fleet=False",
     FailingTest("unit/housekeeping/test_expiry_and_tidying.py::test_holder_that_starts_during_the_scan_is_seen"),
