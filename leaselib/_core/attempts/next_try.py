@@ -1,7 +1,9 @@
-"""Stores the next try of a one-off before its run ends. `_model.later_tries` explains the changes.
+"""Makes a failed one-off due again, if its handler has asked for that with a `ctx.retry_later()` block.
 
-The handler has ended by then, and its thread is free. Heartbeats continue, so these requests outlast an outage just as
-the run's outcome does.
+Each run of such a job is a *try*. `_model.later_tries` explains how the next try is kept in the job's record.
+
+The record is updated after the handler has ended and freed its thread, but before the run's outcome is sent. Heartbeats
+continue meanwhile, so these requests outlast an outage just as the outcome does.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
     """Reads and updates the job until its record agrees with the end of the attempt, and then sends `outcome`.
 
     Each update is followed by another read. That covers a conflict, a lost response, and a cancellation that arrived
-    just before the update. A takeover comes here even if it wants no try, because the attempt before it may have.
+    just before the update.
+
+    A takeover may need this request even if its handler wants no further try. The previous attempt may have stored a
+    try or be about to, and that try must be withdrawn or prevented.
     """
 
     def __init__(self, shard: ShardState, attempt: ActiveAttempt, outcome: PendingRequest[Any]) -> None:
@@ -78,7 +83,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
                 shard.health.record_job_error(self._attempt.job, run.token, error, run.slot_ms)
             shard.outbox.delayed.push(self, now_ms + shard.timing.request_retry_ms)
             return
-        # The run ends as it would without the block, so that a failure is listed and sends its alert.
+        # Give up. The run ends as it would without `retry_later`, so a failure is listed as missing and alerted on.
         shard.effects.warn(f"Cannot update the tries of job {run.job!r}. {error}")
         if self._wants_try:
             self._annotate("the store refused the next try")
@@ -97,17 +102,18 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         return last_response_ms <= self._first_rejection_ms
 
     def _prepare_outcome(self, state: JobState) -> None:
-        """Note in the attempt what has become of the try that its handler asked for."""
+        """Remember in the attempt what has become of the try that its handler asked for."""
         attempt, slot_ms = self._attempt, self._run.slot_ms
         current = later_tries.stored_run(state, slot_ms)
         if not self._wants_try or current is None:
             return
-        if current.cancel_request is not None:  # No heartbeat may have brought it yet.
+        if current.cancel_request is not None:  # The heartbeats may not have reported this cancellation yet.
             attempt.abort.cancel_message = attempt.ending.error = current.cancel_request
         elif later_tries.has_next_try(state, slot_ms):
             self._annotate("another try follows", has_next_try=True)
             attempt.ending.follow_up = _clear_failed_flag(state)
         elif later_tries.may_store(state, self._run, attempt.job.schedule):
+            # A try was wanted and could have been stored, but was not. So the job has used up its tries.
             number = later_tries.number_of(state, slot_ms)
             self._annotate(f"gave up after try {number}", gave_up_after=number)
 
@@ -119,5 +125,8 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
 
 
 def _clear_failed_flag(state: JobState) -> UpdateJobMetadata:
-    """Return the update that clears the flag which the failed run sets. A job with a next try needs no attention."""
+    """Return an update that clears the record's `failed` key, which the store sets when the run fails.
+
+    A job with a next try needs no attention.
+    """
     return UpdateJobMetadata.of(state.job, edits.count_as_failed(False), state.facts.expected("version", "due"))
