@@ -16,7 +16,10 @@ from leaselib._core.timing import is_due
 T = TypeVar("T")
 
 MAX_SLACK_MS = 4_000
-"""How early a round may start to share a round trip. By default, an action poll falls within this time."""
+"""How early a round may start in order to share a round trip with another periodic request.
+
+By default, the poll for operator actions is sent more often than this, so there is a round trip to share.
+"""
 
 
 class RecurringRequest(PendingRequest[T]):
@@ -44,12 +47,15 @@ class RecurringRequest(PendingRequest[T]):
         return min(delay_ms // 3, MAX_SLACK_MS)
 
     def job_added(self, job: LoadedJob) -> None:
-        """Shorten the timeout, so that this request cannot hold up the job's claims and outcomes for too long."""
+        """Shorten the timeout, so that this request cannot delay the job's claims and outcomes for too long."""
         if self.timeout_ms is None or job.options.call_timeout_ms < self.timeout_ms:
             self.timeout_ms = job.options.call_timeout_ms
 
     def bring_forward(self, delay_ms: int = 0) -> None:
-        """Start another round within this delay of the next tick, or of the end of the round in progress."""
+        """Start another round within this delay of the next tick, or of the end of the round in progress.
+
+        If this is called again before then, the new delay replaces the old one.
+        """
         self._wanted_within_ms = delay_ms
 
     def due_ms(self, now_ms: int) -> int | None:
@@ -89,11 +95,14 @@ class RecurringRequest(PendingRequest[T]):
         self._almost_due_ms = self._due_ms - self.slack_ms(delay_ms)
 
     def skip_rounds(self, resume_ms: int, until_ms: int) -> None:
-        """Leave out all rounds before `until_ms` but the last, because a simulation's clock jumps to `resume_ms`."""
+        """Omit rounds while a simulation skips idle time. Its clock jumps to `resume_ms`, and is idle until `until_ms`.
+
+        The last round before `until_ms` is kept, so that the instance is as up to date as if it had polled all along.
+        """
         self._skip_to(max(resume_ms, until_ms - self.next_delay_ms()))
 
     def _skip_to(self, time_ms: int) -> None:
-        """Leave out the rounds before a time. With a fixed period, the later rounds keep their times."""
+        """Omit the rounds before a time. With a fixed period, the later rounds keep their times."""
         if self._due_ms is not None and self._due_ms < time_ms:
             self._due_ms = time_ms + (self._due_ms - time_ms) % self.next_delay_ms()
 
