@@ -1,4 +1,7 @@
-"""Keeps the estimate of the store's clock current, and reacts to clock steps and data loss."""
+"""Keeps the estimate of the store's clock current, and reacts to clock steps and data loss.
+
+Data loss shows in the store's *epoch*, an ID of its data that changes when the store is emptied or replaced.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +68,7 @@ class ClockSync:
             shard.mark_unregistered(lost_jobs)
             shard.instance.on_report_changed()
 
+        # The responses of a batch share `now_ms`. One sample is enough for them, unless the clock has stepped.
         batch_was_sampled = self._clock.last_sample_ms == now_ms
         if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:
             return
@@ -128,6 +132,7 @@ class Probe(PendingRequest[Pong]):
         if not error.transient:
             self._clock_sync.probe_needed = True  # This job's records are malformed; try another job.
             if job is not None:
-                shard.health.record_job_error(job, ErrorScope.CLAIM, error)
+                shard.health.record_job_error(job, ErrorScope.CLAIM, error)  # The next response to a claim clears it.
         elif job is not None and not any(other.store_errors for other in shard.jobs.values()):
+            # One failing job is enough to report the outage of the whole shard.
             shard.health.record_job_error(job, ErrorScope.SHARD, error)
