@@ -36,7 +36,8 @@ class Heartbeats:
         self._thread_numbers = itertools.count(1)
         self._thread_count = 0
         self._worker_count = 0
-        self._min_threads = 1  # A result that awaits a retry needs heartbeats after its pool thread exits.
+        # An outcome that must be resent to the store still needs heartbeats after its pool thread has exited.
+        self._min_threads = 1
 
     def add_worker(self) -> None:
         """Provide a heartbeat thread for one more pool thread, or raise RuntimeError."""

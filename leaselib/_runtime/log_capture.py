@@ -49,7 +49,8 @@ class _TailHandler(logging.NullHandler):
 class _Attachment:
     """Keeps a `_TailHandler` on the root logger while any run needs it.
 
-    The handler exists only then. Under gevent, logging prints an error if one is freed late in interpreter shutdown.
+    No `_TailHandler` is kept between runs, because under gevent, logging prints an error if a logging handler is freed
+    late in interpreter shutdown.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,7 @@
-"""The thread that scans for overdue and blocked jobs, and for a nearly full store. `_housekeeping` has the rules."""
+"""The thread that scans for overdue and blocked jobs, and for a nearly full store. `_housekeeping` has the rules.
+
+`find_overdue` also cleans up the store, for example by deleting expired jobs.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,7 @@ class OverdueScans:
 
         capacity = CapacityCheck(self._store, sends_alerts=self._events.sends_alerts)
         try:
-            # Reconnecting between the two could exceed a connection limit.
+            # Keep one connection for both scans. Closing it and reopening it at once could exceed a connection limit.
             with self._store.temporary_connections(), Patience():
                 for event, find in (("blocked", find_blocked), ("overdue", find_overdue)):
                     for job, slot_ms, explanation, handler in find(self._store, should_continue):
@@ -70,7 +73,7 @@ class OverdueScans:
         except Exception:  # noqa: BLE001
             with self._group.lock:
                 self._group.report_internal_error()
-        if self._has_emitted:  # Until then, the instance may need no thread for events.
+        if self._has_emitted:  # `end_scan` starts the event thread, which an instance without findings may not need.
             self._events.end_scan()
 
     def _check_capacity(self, check: CapacityCheck) -> None:

@@ -22,7 +22,7 @@ class PingRouter:
         self._shards = shards
 
     def ping_run(self, event: str, record: RunRecord) -> None:
-        """Queue a ping for an attempt of this instance, or for a cancelled run that it closed."""
+        """Queue a ping for an attempt of this instance, or for a cancelled dead run that this instance has ended."""
         for shard in self._shards.values():
             attempt = shard.coordinator.attempts.get(record.token)
             if attempt is not None:
@@ -40,12 +40,14 @@ class PingRouter:
             self._put("failed", job, slot_ms, owner, handler)
 
     def _put(self, event: str, job: str, slot_ms: int, owner: LoadedJob | StoredHandler, handler: str | None) -> None:
+        """Queue a ping. The `handler` that is passed on is a log label: jobs that share it share their warnings."""
         urls = owner.options.ping
         if urls is None:
             return
         recurs = isinstance(owner, LoadedJob) and not isinstance(owner.schedule, At)
         if handler is not None and recurs and urls.names_job:
-            handler = None  # The job has a lasting check of its own, which can fail while the others work.
+            # Log under the job's name. Its URL is its own, and can fail while those of the handler's other jobs work.
+            handler = None
         elif isinstance(owner, CodeJob) and not recurs:
-            handler = owner.function  # It stands for its one-offs in the log, because their number has no limit.
+            handler = owner.function  # Log under the function's name, as a program can add any number of one-offs.
         self._pings.put(event, job, urls, slot_ms, handler)

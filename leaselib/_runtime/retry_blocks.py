@@ -1,4 +1,8 @@
-"""The handler's side of `ctx.retry_later()`. It only notes the request, which the core acts on after the handler."""
+"""The handler's side of `ctx.retry_later()`, which runs a failed one-off again at a later time.
+
+Each such run is a *try* (see `_model.later_tries`). Like any run, a try has several attempts if it is taken over.
+This module only marks the attempt as wanting another try. The core stores that try after the handler has ended.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,10 @@ class RetryBlocks:
             )
 
     def check_takeover(self, policy: RetryPolicy, read_job: Callable[[], JobState]) -> None:
-        """Raise if an earlier attempt has stored the next try. Only read, as the handler may have locked the store."""
+        """Fail this attempt if an earlier attempt of the same run has failed and has already stored the next try.
+
+        This method does not write to the store, because the handler's own transaction may have locked it.
+        """
         attempt, run = self._attempt, self._attempt.record
         if not earlier_attempt_may_have_stored_try(run) or attempt.ending.updates_tries:
             return
@@ -48,20 +55,22 @@ class RetryBlocks:
             error = LeaselibError("This try has already failed, on an instance that did not get to report its error")
             self.note(error, policy)
             raise error
-        # The earlier attempt may only be slow, and store a try after this read. The flag makes the core withdraw or
-        # prevent that try before this run ends, or it would repeat the work. Later blocks then need no read.
+        # The earlier attempt may still be alive, and store a try after this read. That try would repeat the work, so
+        # the flag makes the core withdraw or prevent it before this run ends. Later blocks then need no read.
         attempt.ending.updates_tries = True
 
     def note(self, error: BaseException, policy: RetryPolicy) -> None:
-        """Remember an exception that has left a block."""
+        """Remember an exception that was raised out of a block."""
         self._errors.append((error, policy))
 
     def end(self, error: BaseException | None) -> None:
-        """Ask for a later try if the handler has ended with one of the noted exceptions, or one that it caused."""
+        """Ask for a later try if the handler's exception, or one in its `__cause__` chain, was passed to `note`."""
         noted = self._errors.copy()
         self._errors.clear()
         if self._attempt.record.was_requested:
-            return  # Whoever asked for this run gets its result, and a repair makes only the calls in its plan.
+            # A requested run gets no later try. The requester gets its result, and a repair must make no more calls
+            # than it has planned.
+            return
         cause_ids: set[int] = set()  # Exceptions may be unhashable, and their chain may be circular.
         while error is not None and id(error) not in cause_ids:
             cause_ids.add(id(error))
@@ -74,7 +83,7 @@ class RetryBlocks:
 
 
 class RetryBlock:
-    """One `with` block. It is a class, because `contextmanager` cannot pass on an exception that is frozen."""
+    """One `with` block. It is a class, as `contextmanager` cannot re-raise an exception that is a frozen dataclass."""
 
     def __init__(
         self,

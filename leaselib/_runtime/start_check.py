@@ -14,7 +14,10 @@ _log = get_logger("leaselib.store")
 
 
 class StartCheck:
-    """Checks the store once, beside the claims. A check that fails is repeated. Callers hold the engine lock."""
+    """Checks the store once, in a thread of its own so that claims do not wait. Callers hold the engine lock.
+
+    A check that a transient store error interrupts is repeated, with growing delays.
+    """
 
     def __init__(self, store: Store, group: ThreadGroup) -> None:
         self._store = store
@@ -50,7 +53,7 @@ class StartCheck:
                     return
 
     def _check(self) -> bool:
-        """Log the store's problems, without the lock. Return False if another try could find more."""
+        """Log the store's problems, without the lock. Return False if repeating the check could find more."""
         try:
             with Patience():
                 for problem in self._store._check_at_start(REQUEST_TIMEOUT_S):

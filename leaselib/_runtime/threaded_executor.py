@@ -32,7 +32,7 @@ class ThreadedExecutor(Executor):
 
     def run(self) -> Failure | None:
         """Call the handler and return its failure, if any. The caller does not hold the engine lock."""
-        marker = child_exit_marker()
+        children_usage = child_exit_marker()  # A snapshot that shows later whether a child process has ended.
         failure = self._call_and_capture()
         if self._group.in_forked_child():
             # The handler forked and the child returned here. The run belongs to the parent.
@@ -43,7 +43,9 @@ class ThreadedExecutor(Executor):
         if failure is not None:
             self.attempt.ending.error_is_final = self.is_final(failure.exception)
             release_frames(failure.exception)
-            wait_for_pending_stop(failure.exception, marker, self._must_stop)
+            # A shutdown can break the handler just before stop() is called, as when SIGTERM reaches its child first.
+            # If that seems to be the cause, wait for the stop, so that the run is handed over instead of failed.
+            wait_for_pending_stop(failure.exception, children_usage, self._must_stop)
         return failure
 
     def _call_and_capture(self) -> Failure | None:
@@ -106,18 +108,21 @@ class ThreadedExecutor(Executor):
         # A heartbeat without the checkpoint may already be in flight, so allow for two.
         two_heartbeats_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
         if self._shard.heartbeats_blocked:
-            # The lock may be the handler's own. An abort would roll its work back, and resume after that work.
+            # The handler's own transaction may be what locks the store, so give up before the lease expires. An abort
+            # would roll the transaction back, and the next attempt could resume from a checkpoint after the lost work.
             return two_heartbeats_ms
-        # Outlast an outage that the lease would, because a failed run is not retried and loses its checkpoint.
+        # Wait through any outage that the lease survives, because a failed run is not retried and loses its checkpoint.
         return max(two_heartbeats_ms, self.record.lease_ms)
 
     def _command_grace_ms(self) -> int | None:
+        """During a stop, let commands run on for most of its timeout (None), and then fit their grace into the rest."""
         grace_ms = super()._command_grace_ms()
         group, now_ms = self._group, clock.SYSTEM.boot_ms()
         if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
         timed_out_or_cancelled = self.attempt.abort.grace_end_ms is not None
         # The last part of the stop timeout is reserved for ending the commands and handing their runs over.
+        # The commands get at most half of that part, so twice their longest grace is enough.
         reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
         if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:
             return None

@@ -80,7 +80,7 @@ class WorkerPool(Generic[Task]):
         self._wakeup_pending = True
 
     def provide_worker(self) -> None:
-        """Start a thread unless one is free, or raise RuntimeError."""
+        """Start a thread unless one is free, or raise RuntimeError. This shows whether a thread shortage has ended."""
         if not (self._idle_workers or self._wakeup_pending or self._closed):
             self._spawn(self._work)
             self._wakeup_pending = True
