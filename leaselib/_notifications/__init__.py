@@ -5,5 +5,5 @@
                     +-----------> `alerts` --> the `on_problem` functions
     a run's start and end ------> `pings`  --> a monitoring service
 
-Events, alerts and the pings of each host have a thread of their own, which is a `consumer`.
+Events, alerts and the pings of each ping host have a thread of their own, which is a `consumer`.
 """

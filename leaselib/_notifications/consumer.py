@@ -1,4 +1,4 @@
-"""A thread for queued work that must never delay a run: events and pings."""
+"""A thread for queued work that must never delay a run: events, alerts and pings."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Consumer(ABC, Generic[Item]):
 
     @abstractmethod
     def _take(self) -> Item | None:
-        """Wait on `_changed` for the next item. Return None if the consumer is closed and has none."""
+        """Wait on `_changed` for the next item. Return None to end the thread, which `wake` starts again."""
 
     @abstractmethod
     def _consume(self, item: Item) -> None:

@@ -35,7 +35,10 @@ class LateReturn(NamedTuple):
 
     @property
     def needs_dismissal(self) -> bool:
-        """Whether a repair may repeat the work. Without a takeover, the instance unlists the slot by itself."""
+        """Whether the slot may stay listed as missing, so that a repair would repeat the work.
+
+        If no other attempt has taken the run over, this instance itself removes the slot from the missing work.
+        """
         if self.run.is_extra:
             return False
         if self.stored is None:
@@ -66,7 +69,8 @@ class LateReturn(NamedTuple):
             sentences.append(f"First stop it with {cancel}, and wait for the run to end.")
         dismiss = suggest_command("dismiss", run.job, format_iso(from_ms(run.original_ms)))
         if stored is not None and (stored.error or "").endswith(_NEXT_TRY_NOTE):
-            # A one-off that waits for a try has no listed slot to dismiss.
+            # Only a one-off gets later tries. While it waits for one, no slot is listed as missing that could be
+            # dismissed, so the job must be deleted instead.
             delete = suggest_command("delete", run.job)
             sentences.append(f"Attempt {stored.attempt} has asked for a later try, which may repeat the work.")
             sentences.append(f"Unless the job has been given new work since, prevent that with {delete}.")

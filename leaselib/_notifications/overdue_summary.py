@@ -13,9 +13,10 @@ MAX_NAMED_CAUSES = 3
 
 
 class OverdueSummary:
-    """Counts `overdue` events by handler, for as long as each scan finds more. The jobs in code count as one handler.
+    """Counts `overdue` events by handler, and summarizes those after the first `MAX_SEPARATE_WARNINGS`.
 
-    It holds at most the events of one scan, which reads a limited number of jobs.
+    The jobs in code count as one handler. A handler's count is reset when an overdue scan reports none of its jobs.
+    This object keeps at most the events of one scan, which reads a limited number of jobs.
     """
 
     def __init__(self) -> None:

@@ -7,7 +7,7 @@
 | `limits` | Has it been reported already, or does a rate limit hold it back? |
 | `findings` | Does its problem remain? |
 | `outbox` | What has this instance yet to send and to save? |
-| `ledger` | What have the other instances sent, or left unsent? |
+| `ledger` | What have the other instances sent, or saved but not sent? |
 | `owners` | Which program sends it, if several share the store? |
 | `budget` | How long does a stopping instance wait for the store? |
 | `delivery` | Which thread calls the functions? |

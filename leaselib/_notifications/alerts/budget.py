@@ -9,7 +9,8 @@ from leaselib._model.time_limits import BRIEF_TIMEOUT_S
 from leaselib._util.patience import Patience
 
 MIN_STOP_MS = 6_000
-"""How long even `stop(0)` waits for alerts that it could lose. A request to a silent store ends within this time."""
+"""How long even `stop(0)` waits for alerts that are neither sent nor saved. That is long enough for a request to a
+silent store to time out."""
 MIN_STORE_MS = 4_000
 """How much of that time the store gets."""
 LAST_CALLS_MS = 5_000
@@ -19,8 +20,9 @@ LAST_CALLS_MS = 5_000
 class StoreBudget:
     """Limits the waits for the store once a stop has begun.
 
-    In the first half of the stop, alerts use the store as usual. After that, they wait for a slow store only in order
-    to be saved. A quick store is asked until the end.
+    Requests that coordinate with other instances may wait until `_sharing_end_ms`, normally the middle of the stop.
+    Requests that save alerts may wait until `_saving_end_ms`. After its end time, a step still gets `BRIEF_TIMEOUT_S`,
+    so a store that answers quickly is used throughout. In a stop of 30 seconds, the two times are 15 and 25 seconds.
     """
 
     def __init__(self, boot_ms: Callable[[], int]) -> None:
@@ -37,7 +39,10 @@ class StoreBudget:
         return self._stop_began_ms is not None
 
     def hurry(self, half_ms: int) -> None:
-        """Note that a stop ends after twice this time. Any thread may call."""
+        """Set the end times for a stop that ends in `2 * half_ms`. Any thread may call.
+
+        A further call can only bring the end times forward.
+        """
         now_ms = self._boot_ms()
         if self._stop_began_ms is None:
             self._stop_began_ms = now_ms
@@ -48,7 +53,10 @@ class StoreBudget:
         self._limit_patience()
 
     def patience(self, *, for_saving: bool = False) -> Patience:
-        """Return the `with` block for the next requests."""
+        """Return a `with` block that limits the requests inside it to the end time for saving, or for coordinating.
+
+        The block becomes the current one, which `hurry` shortens if a stop begins meanwhile.
+        """
         self._is_saving = for_saving
         self._patience = Patience()
         self._limit_patience()
@@ -59,7 +67,7 @@ class StoreBudget:
         return self._sharing_end_ms <= self._boot_ms() < self._saving_end_ms
 
     def overtime_ms(self) -> int:
-        """Return what is left of `MIN_STOP_MS`, or 0 if no stop has begun. Any thread may call."""
+        """Return what remains of `MIN_STOP_MS`, or 0 if no stop has begun. Any thread may call."""
         if self._stop_began_ms is None:
             return 0
         return max(0, self._stop_began_ms + MIN_STOP_MS - self._boot_ms())

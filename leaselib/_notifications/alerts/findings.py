@@ -1,4 +1,7 @@
-"""Reads the state of an alert's jobs just before it is sent, because it may have waited for an hour."""
+"""Reads the state of an alert's jobs just before the alert is sent.
+
+The rate limit can delay an alert for an hour, and its jobs may have recovered or been repaired by then.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +31,10 @@ class Findings(NamedTuple):
 
     Attributes:
         affected_jobs: The jobs that still have the problem.
-        needs_rerun: Whether a repair would make a call for one of the alert's jobs.
+        needs_rerun: Whether a repair would rerun work of one of the alert's jobs.
         hung_instances: The instances on which a call of one of the alert's jobs is hung.
-        other_failure: If the job that the alert describes has recovered or is trying again, the last failed run of a
-            job that has not.
+        other_failure: A failed run of another affected job, to describe instead. An alert has the details of only its
+            latest job, and that job may have recovered or be trying again.
     """
 
     affected_jobs: tuple[str, ...]
@@ -44,6 +47,8 @@ def examine(store: Store, alert: Alert) -> Findings:
     """Return what remains of the problem of an alert that names jobs. In doubt, all of it does."""
     try:
         findings = _examine_jobs(store, alert, list(alert.jobs))
+        # An alert keeps only its latest `MAX_JOBS` jobs. If none of them needs a rerun, an earlier one still may, so
+        # search the failed jobs of the handler. For stored jobs, the handler's name is the alert's topic.
         may_have_forgotten_jobs = alert.kind == "failed" and len(alert.jobs) == MAX_JOBS
         if may_have_forgotten_jobs and not findings.needs_rerun:
             failed_jobs = _failed_jobs_of_handler(store, alert.topic)
@@ -67,7 +72,8 @@ def _examine_jobs(store: Store, alert: Alert, jobs: list[str]) -> Findings:
             continue
         if _remains(alert.kind, view, hung):
             affected.append(view)
-        if view.needs_rerun or view.name in hung:  # A plan has the hung work once its instance has restarted.
+        # A repair will also include the work of a hung call, once the instance with that call has been restarted.
+        if view.needs_rerun or view.name in hung:
             needs_rerun = True
         hung_instances.update(view.hung_calls_on)
     return Findings(
@@ -99,9 +105,9 @@ def _read_other_failure(store: Store, alert: Alert, affected: list[JobView]) -> 
 
 
 def _failed_jobs_of_handler(store: Store, handler: str) -> list[str]:
-    members = islice(walk_index(store, FindJobs("failed"), REQUEST_TIMEOUT_S), MAX_SEARCHED_JOBS)
+    entries = islice(walk_index(store, FindJobs("failed"), REQUEST_TIMEOUT_S), MAX_SEARCHED_JOBS)
     jobs = []
-    for name, state in store.job_states([member.job for member in members], 0, REQUEST_TIMEOUT_S).items():
+    for name, state in store.job_states([entry.job for entry in entries], 0, REQUEST_TIMEOUT_S).items():
         if isinstance(state, JobState) and state.facts.handler == handler:
             jobs.append(name)
     return jobs[:MAX_JOBS]
@@ -110,7 +116,9 @@ def _failed_jobs_of_handler(store: Store, handler: str) -> list[str]:
 def _remains(kind: str, job: JobView, hung: set[str]) -> bool:
     """Return whether a job still has the problem that an alert of this kind reports."""
     if kind == "returned":
-        return True  # If the slot has been repaired meanwhile, its work was done twice.
+        # A call has finished after it lost its run. Report that even if the slot has been repaired meanwhile, because
+        # the work was then done twice.
+        return True
     if job.removed:
         return False
     if kind == "overdue":

@@ -1,4 +1,8 @@
-"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`. `ledger` defines the terms."""
+"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`. `ledger` defines the terms.
+
+An alert normally waits for the quiet period of its key. An alert with `losses`, such as the lost slots of several jobs,
+has a quiet period for each loss instead, so that one job's lost slots do not delay the report of another's.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,10 @@ from leaselib._model.entries import short_digest
 from leaselib._notifications.alerts.ledger import Alert
 
 MAX_TOPICS = 10
-"""How many topics of one kind get their own alert in a quiet period. Further problems share a summary."""
+"""How many topics of one kind get their own alert in a quiet period. Further problems share a summary.
+
+The same number limits how many alerts about new losses one topic gets in a quiet period.
+"""
 
 SentTimes = Mapping[str, int]
 
@@ -35,11 +42,13 @@ def has_been_reported(key: str, alert: Alert, sent_times: SentTimes) -> bool:
     if not alert.losses:
         return sent_ms is not None and alert.since_ms <= sent_ms
     times = loss_times(key, alert, sent_times)
-    if alert.kind == "returned":  # Each call has its own command, so no other alert stands in for it.
+    if alert.kind == "returned":
+        # Each late call needs its own `dismiss` command, so only an alert that described that call has reported it.
         return len(times) == len(alert.losses)
     if sent_ms is not None and alert.since_ms < sent_ms:
         return True
-    # An alert of the same millisecond, or from before or after a deploy, counts only if it had these losses.
+    # An alert may have been sent in the very millisecond of `since_ms`, or under another key, as a deploy can change
+    # the key. Such an alert has reported this problem only if it included all of these losses.
     return len(times) == len(alert.losses) and alert.since_ms <= min(times.values())
 
 
@@ -53,7 +62,8 @@ def quiet_since_ms(key: str, alert: Alert, sent_times: SentTimes) -> int | None:
     if len(times) == len(alert.losses):
         return min(times.values())
 
-    # A new loss is held back only after too many alerts. All markers of one alert have the same time.
+    # The alert has a new loss, so delay it only if this key has had too many alerts. Count those by the distinct times
+    # of their loss markers, because all markers of one alert have the same time.
     recent_alert_times = set()
     for marker, at_ms in sent_times.items():
         if marker.startswith(f"loss {key} "):
@@ -81,7 +91,10 @@ def loss_times(key: str, alert: Alert, sent_times: SentTimes) -> dict[str, int]:
 def belongs_in_summary(
     key: str, summary_key: str, program: str, sent_times: SentTimes, unsent: Mapping[str, Alert]
 ) -> bool:
-    """Return whether a key is new, and the program has too many others of its kind among the sent and unsent ones."""
+    """Return whether an alert must join the summary, because its program has reached `MAX_TOPICS` for its kind.
+
+    Both sent and unsent alerts count. A key that is among them already has its place, and keeps its own alert.
+    """
     if key == summary_key or key in sent_times or key in unsent:
         return False
     markers = set(sent_times)

@@ -1,4 +1,4 @@
-"""Hide the recognizable credentials in an alert's error. Job names are left alone, because commands need them."""
+"""Hide the recognizable credentials in an alert's error. Job names are not masked, because commands need them."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ BEFORE_REDIS_LOGIN = r"(?i:(?:redis|valkey)s?(?:\+\w+)?://|unix://(?!/))(?=[^\s:
 SECRET_PARAMETER_NAME = r"[\w-]*(?:key|secret|sig|signature|token)"  # noqa: S105
 """The name of a query parameter that holds a credential other than a password."""
 _UP_TO_LAST_AT_SIGN = r"""(?P<secret>(?:(?!["'][,}\]]|://)\S)+)(?=@)"""
-"""A URL ends at a space, at the next URL, or with its string in JSON."""
+"""Captures the text up to the URL's last `@`. A URL ends at a space, at the next URL, or at a JSON string's end."""
 _WEB_PORT = re.compile(r"https?://[^:]+:\d{1,5}[/?#]")
 """Matches a web address with a port. `_URL_PASSWORD` would take that port for a password if an `@` follows."""
 
 _URL_PASSWORD = re.compile(r"\w{0,20}://[^\s:/\[]*:" + _UP_TO_LAST_AT_SIGN)
 _SECRET_QUERY_PARAMETER = re.compile(rf"""[?&]{SECRET_PARAMETER_NAME}=(?P<secret>[^\s&'"]+)""", re.IGNORECASE)
 _PASSWORD_ASSIGNMENT = re.compile(r"password=(?P<secret>\S.*)", re.IGNORECASE)
-"""Matches the rest of the line, because quotes, escapes and cuts make the end of the value unknowable."""
+"""Matches the rest of the line, because quotes, escapes and truncation make the end of the value unknowable."""
 _REDIS_LOGIN = re.compile(BEFORE_REDIS_LOGIN + _UP_TO_LAST_AT_SIGN)
 
 
@@ -26,8 +26,9 @@ def mask_secrets(text: str) -> str:
     """Replace everything that any of the patterns finds with `***`."""
     spans: list[tuple[int, int]] = []
     for pattern in (_URL_PASSWORD, _SECRET_QUERY_PARAMETER, _PASSWORD_ASSIGNMENT, _REDIS_LOGIN):
-        # An earlier secret can cover the name that this pattern needs, so search the original text. It can also hold an
-        # `&` or a quote that ends this pattern's value too early, so search the text without it too.
+        # Search both the original text, and a copy in which the previous patterns' secrets are blanked out.
+        # Blanking can erase the name that this pattern needs, such as `password=`, so the original is searched.
+        # A previous secret can contain an `&` or a quote that ends this match too early, so the copy is searched.
         is_hidden = _hidden_positions(text, spans)
         blanked = "".join("*" if hidden else character for character, hidden in zip(text, is_hidden, strict=True))
         spans += [match.span("secret") for match in (*_find(pattern, text), *_find(pattern, blanked))]

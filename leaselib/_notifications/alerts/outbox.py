@@ -1,4 +1,11 @@
-"""The alerts that one instance has yet to send, and their copies in the ledger."""
+"""The alerts that one instance has yet to send.
+
+An alert may wait an hour for its rate limit, and the process may end meanwhile. So the outbox also saves its alerts in
+the store, from where another instance can send them. `ledger` does that I/O, and defines key, topic and losses.
+
+Alerts about lost slots have the kind `skip`, after their event. If too many topics of one kind have problems, the
+further alerts are merged into one, the kind's *summary*.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +33,9 @@ class Pending:
 
     Attributes:
         due_ms: When to consider it next, on the instance's clock.
-        is_delayed: Whether it was held back, failed, or was left by or to another instance. Its problem may have ended.
-        is_saved: Whether the store has it, with all its jobs and losses.
+        is_delayed: Whether the alert is late, and so is dropped if its problem has ended. The causes are a rate limit,
+            a failure, or adoption from another instance. A stop also sets the flag if a rival is sending the alert.
+        is_saved: Whether the store has the alert, with all its `jobs` and `losses`.
         failures: How often the function has raised.
     """
 
@@ -89,6 +97,7 @@ class Outbox:
         try:
             self._ledger.refresh()
             for key, alert in self._ledger.unsent.items():
+                # Ignore an entry whose key does not match the kind and topic of its alert.
                 if key in self.pending and key == key_of(function_name_of(key), alert):
                     self._merge(self.pending[key], alert)
             self._save_changes()
@@ -97,11 +106,17 @@ class Outbox:
         return not self.unsaved()
 
     def unsaved(self) -> list[Pending]:
-        """Return the alerts that would be lost if this process ended now."""
+        """Return the alerts that would be lost if this process ended now.
+
+        Store errors are excluded, because each instance reports such an error again for as long as it lasts.
+        """
         return [pending for pending in self.pending.values() if not pending.is_saved and not pending.alert.is_repeated]
 
     def move_to_summary(self, pending: Pending, unsent: Mapping[str, Alert]) -> bool:
-        """Merge an alert into its kind's summary and return True, if too many others were sent or are in `unsent`."""
+        """Merge an alert into its kind's summary and return True, if its kind has too many other topics.
+
+        The recently sent alerts count, and those in `unsent`. The summary also replaces the alert in the ledger.
+        """
         summary = as_one_of_many(pending.alert, self._program.digest)
         summary_key = key_of(function_name_of(pending.key), summary)
         if not belongs_in_summary(pending.key, summary_key, self._program.digest, self._ledger.sent_times(), unsent):
@@ -115,7 +130,11 @@ class Outbox:
         return True
 
     def gather_losses(self, pending: Pending) -> None:
-        """Add the lost slots that wait under another topic, as after a deploy. They will then count as reported."""
+        """Copy the lost slots of the function's other pending alerts into this one, so that one alert has them all.
+
+        The topic of lost slots includes the program, so an alert from before a deploy can have another key. That alert
+        stays pending, until `limits.has_been_reported` finds that its losses were sent.
+        """
         for other in self.pending.values():
             alert = pending.alert
             both_have_lost_slots = all(one.kind == "skip" and one.losses for one in (alert, other.alert))
@@ -133,7 +152,7 @@ class Outbox:
         if pending.is_saved and (has_changed or has_new_loss):
             pending.is_saved = False
             self.sync_within(SAVE_DELAY_MS)
-        if has_new_loss:  # The rate limit that has held back the others may not apply to this one.
+        if has_new_loss:  # Each loss has its own quiet period, so the new one may not have to wait like the others.
             pending.due_ms = min(pending.due_ms, self._first_due_ms(alert))
             pending.is_delayed = False
 

@@ -1,1 +1,1 @@
-"""HTTP pings to a monitoring service. `sending` has the threads, `backlog` the order, and `request` one ping."""
+"""HTTP pings to a monitoring service. `sending` has the threads, `backlog` the queue, and `request` one ping."""

@@ -42,15 +42,15 @@ class QueuedPing(NamedTuple):
 @dataclass(slots=True)
 class _Check:
     pings: list[QueuedPing] = field(default_factory=list)
-    since_ms: int = 0  # When the check was last served or held, or else when its first ping was queued.
+    since_ms: int = 0  # When the check was last served or delayed, or else when its first ping was queued.
     delay_ms: int = 0
 
 
-class PingBacklog:
-    """The unsent pings for one host.
+class PingQueue:
+    """The unsent pings for one ping host.
 
     Attributes:
-        overflowed: Whether a ping has been dropped because the backlog was full.
+        overflowed: Whether a ping has been dropped because the queue was full.
         max_delay_ms: A limit on retry delays, including those that have already begun.
     """
 
@@ -65,7 +65,7 @@ class PingBacklog:
         return self._size
 
     def add(self, ping: QueuedPing, now_ms: int) -> None:
-        """Queue a ping. If the backlog is full, the check with the most pings loses its oldest."""
+        """Queue a ping. If the queue is full, the check with the most pings loses its oldest."""
         if self._size >= self._capacity:
             self.overflowed = True
             self._pop(max(self._checks, key=lambda name: len(self._checks[name].pings)))
@@ -73,7 +73,7 @@ class PingBacklog:
         self._size += 1
 
     def next_due_ms(self) -> float | None:
-        """Return when `take` will have a ping, or None if the backlog is empty."""
+        """Return when `take` will have a ping, or None if the queue is empty."""
         return min(map(self._due_ms, self._checks.values()), default=None)
 
     def take(self, now_ms: int) -> QueuedPing | None:
@@ -86,7 +86,7 @@ class PingBacklog:
         return self._pop(name)
 
     def retry(self, ping: QueuedPing, now_ms: int, delay_ms: int) -> None:
-        """Put a ping back at the head of its check, and hold the check for a delay."""
+        """Put a ping back at the head of its check, and delay all of that check's pings."""
         check = self._checks.setdefault(ping.check, _Check())
         check.pings.insert(0, ping._replace(retries=ping.retries + 1))
         check.since_ms = now_ms

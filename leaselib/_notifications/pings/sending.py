@@ -1,9 +1,9 @@
 """HTTP pings that report runs to a monitoring service such as healthchecks.io or Cronitor.
 
 A *ping* is one request, which reports the start or the end of a run. A *check* is what the service tracks with these
-pings, usually one job. A *host* is the service's address, and can have many checks.
+pings, usually one job. A *ping host* is the service's address, and can have many checks.
 
-Each host has its own backlog and thread, so a slow host delays neither runs nor other hosts. The thread never sleeps
+Each ping host has its own queue and thread, so a slow host delays neither runs nor other hosts. The thread never sleeps
 for one check while another has a ping to send.
 
 Ping URLs contain secrets. Log messages name only the host.
@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from leaselib._config.ping_services import slugify
 from leaselib._config.ping_urls import PingURLs
 from leaselib._notifications.consumer import Consumer
-from leaselib._notifications.pings.backlog import PingBacklog, QueuedPing
+from leaselib._notifications.pings.backlog import PingQueue, QueuedPing
 from leaselib._notifications.pings.request import PingError, RateLimitError, TransientPingError, send_ping
 from leaselib._notifications.settings import DEFAULT_SETTINGS, NotificationSettings
 from leaselib._util import clock
@@ -25,13 +25,14 @@ from leaselib._util.logs import get_logger
 PING_EVENTS = ("start", "success", "failed")
 QUEUE_SIZE = 1_000
 RATE_LIMIT_BACKOFF = (2, 4, 4)
-"""Further retries after a rate limit, as multiples of the last retry delay. They outlast a limit per minute."""
+"""Further retries after a rate limit, as multiples of the last retry delay. Together they take over a minute, by which
+time a per-minute limit has been reset."""
 
 _log = get_logger("leaselib.pings")
 
 
 def ends_without_runner(event: str, reason: str | None, handler: str | None) -> bool:
-    """Return whether an event reports that this instance closed a dead run or gave up a slot of a stored job."""
+    """Return whether an event reports a dead run that gets no further attempt, or a stored job's missed slot."""
     if event == "interrupted":
         return reason in ("max_attempts", "superseded")
     return event == "skip" and reason == "missed" and handler is not None
@@ -59,7 +60,8 @@ class Pings:
             if url_event == event:
                 sender.put(QueuedPing(job=job, slot_ms=slot_ms, event=event, url=url, templates=urls, handler=handler))
             else:
-                # The run may end during interpreter shutdown, when threads can no longer be started.
+                # Start the thread for the run's other pings now. The run may end during interpreter shutdown, when
+                # threads can no longer be started.
                 sender.wake()
             self.spawn_error = sender.spawn_error or self.spawn_error
 
@@ -94,7 +96,7 @@ class HostSender(Consumer[QueuedPing]):
         super().__init__("pings", settings)
         self._host = host
         self._settings = settings
-        self._backlog = PingBacklog(QUEUE_SIZE)
+        self._backlog = PingQueue(QUEUE_SIZE)
         self._reporter = _Reporter(host)
         self._abandoned = False
 
@@ -105,7 +107,7 @@ class HostSender(Consumer[QueuedPing]):
             self.wake()
 
     def close(self) -> None:
-        """Shorten the retry delays too."""
+        """Shorten the retry delays, and let the thread exit once its queue is empty."""
         with self._changed:
             self._backlog.max_delay_ms = self._settings.ping_closing_delay_s * 1000
             super().close()
@@ -195,7 +197,8 @@ class _Reporter:
 
     def warn_of_shared_check(self, ping: QueuedPing) -> None:
         """Warn if different job names lead to one check, where the pings of one job hide the silence of the other."""
-        if not ping.templates.uses_slug or ping.handler is not None:  # The names of one-offs would fill the memory.
+        # Skip the pings that are logged under a handler. They may be of one-offs, whose names would fill the memory.
+        if not ping.templates.uses_slug or ping.handler is not None:
             return
         first_job = self._job_by_check.setdefault(ping.check, ping.job)
         if first_job == ping.job:

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from leaselib._config.ping_urls import PingURLs
-from leaselib._notifications.pings.backlog import PingBacklog, QueuedPing
+from leaselib._notifications.pings.backlog import PingQueue, QueuedPing
 
 WITH_START = PingURLs(start="{job}/start", success="{job}", failed="{job}/fail")
 
@@ -19,7 +19,7 @@ def drain(backlog, now_ms):
 
 
 def test_only_the_retried_check_is_held_until_its_delay_ends():
-    backlog = PingBacklog(10)
+    backlog = PingQueue(10)
     for job, slot_ms in [("a", 1), ("a", 2), ("b", 1)]:
         backlog.add(ping(job, slot_ms), 0)
     backlog.retry(backlog.take(1), 1, 100)
@@ -30,7 +30,7 @@ def test_only_the_retried_check_is_held_until_its_delay_ends():
 
 
 def test_busy_check_neither_evicts_nor_starves_another():
-    backlog = PingBacklog(4)
+    backlog = PingQueue(4)
     backlog.add(ping("busy", 0), 0)
     backlog.add(ping("rare", 0), 1)
     for slot_ms in range(1, 10):
@@ -43,7 +43,7 @@ def test_busy_check_neither_evicts_nor_starves_another():
 def test_rate_limit_bounds_the_backlog_and_keeps_what_the_service_needs(templates):
     for seed in range(50):
         generator = random.Random(seed)
-        backlog = PingBacklog(1000)
+        backlog = PingQueue(1000)
         queued = []
         sent = []
         for slot_ms in range(30):
