@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from leaselib import At, Scheduler, open_store
+from leaselib import At, Every, Scheduler, open_store
 from leaselib._monitoring.overview import overview
 from tests.docs import pages
 from tests.support.waiting import until
 from tests.system.backups.databases import ExportFile, PostgresDatabase, SQLiteDatabase, check
-from tests.system.backups.manual import PAGE, linked_headings, run_command, run_spans, section
+from tests.system.backups.manual import PAGE, linked_headings, run_command, run_span, run_spans, section
 from tests.system.backups.procedures import CHECKING, RestoreOperator, follow_together, procedure_for
 from tests.system.backups.test_jobs_of_users import EMPTIED_WITH_TABLES, before_release, output_of
 
@@ -34,6 +34,7 @@ class Site:
         self.url = f"{database.url}?namespace={namespace}"
         self.users = {1: "Ann"}
         self.sent = []
+        self.reports = []  # The job and the slot of each call.
         self.failing = set()
         self.holds_runs = False
         self.has_held_run = threading.Semaphore(0)
@@ -51,6 +52,10 @@ class Site:
                 self.has_held_run.release()
                 ctx.sleep(60)
             self.sent.append((namespace, kind, self.users[int(user_id)]))
+
+        @self.worker.handler
+        def report(ctx):
+            self.reports.append((ctx.job, ctx.slot))
 
         self._running.callback(self.worker.store.close)
         self._running.enter_context(self.worker)
@@ -148,6 +153,41 @@ class NamespaceOperator(RestoreOperator):
         assert run_command(f"leaselib rerun URL {job} {failed.slot.isoformat()} --wait 10", URL=url) == 0
 
 
+class DowntimeOperator(NamespaceOperator):
+    """Also redoes the work of the downtime. The site has two recurring reports, "kept" and "recovered"."""
+
+    def put_report(self, store, job):
+        """Store a report that has three slots, and return them."""
+        slots = [store.now().replace(microsecond=0) + timedelta(seconds=seconds) for seconds in (2, 3, 4)]
+        Scheduler(store).put_job(job, "report", Every(1, start=slots[0], end=slots[-1] + timedelta(seconds=0.5)))
+        return slots
+
+    def perform(self, instruction):
+        super().perform(instruction)
+        if "#repair-missing-work" in instruction:
+            run_span(instruction, "--missing", **self.urls)
+
+    def perform_linked_step(self, heading, names):
+        if heading == CHECKING:
+            self._check_recovered_jobs(self.urls[names[0]])
+            return
+        super().perform_linked_step(heading, names)
+        if heading == "Start everything":
+            store = self.site.worker.store
+            until(store.instances, "the instance to report, so that a repair waits for its outcomes")
+            until(lambda: all(job.finished for job in store.find_jobs()), "the work that runs by itself")
+            assert [slot for job, slot in self.site.reports if job == "kept"] == self.slots["kept"][-1:]
+
+    def _check_recovered_jobs(self, url):
+        for slot in self.slots["recovered"]:
+            if ("recovered", slot) not in self.site.reports:
+                assert run_command(f"leaselib rerun URL recovered {slot.isoformat()} --wait 10", URL=url) == 0
+        for job in ("recovered", self.mail):
+            run_spans(
+                prose(CHECKING).replace("dismiss STORE", "dismiss STORE JOB"), "leaselib dismiss", STORE=url, JOB=job
+            )
+
+
 def prepare_operators(database, kind, stack):
     """Run two sites, and back them up while each has a waiting mail and a failed invoice."""
     operators = []
@@ -214,6 +254,41 @@ def test_restored_tables_with_runs_in_flight(database, stack, condition, needs_d
 
     checks_slots = needs_deleted_jobs or condition == EMPTIED_WITH_TABLES
     check_mails(operators, "old", "new", "running", *(["invoice"] if checks_slots else []))
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("needs_deleted_jobs", [True, False])
+def test_work_of_the_downtime_is_done_once(database, stack, needs_deleted_jobs):
+    operators, stores = [], {}
+    for namespace in NAMESPACES:
+        operator = DowntimeOperator(Site(database, namespace, stack), database, database, *operators[:1])
+        operators.append(operator)
+        operator.needs_deleted_jobs = needs_deleted_jobs
+        store = stores[operator] = stack.enter_context(closing(open_store(operator.site.url)))
+        operator.slots = {"recovered": operator.put_report(store, "recovered")}
+        operator.mail = f"{namespace}:due:1"
+        Scheduler(store).put_job(operator.mail, "send", At(operator.slots["recovered"][-1]))
+    database.back_up()
+    for operator, store in stores.items():
+        store.delete_job(operator.mail)
+        operator.site.start(operator.site.url)
+    until(lambda: all(operator.site.reports for operator in operators), "a run that the backup does not know")
+    for operator, store in stores.items():
+        operator.site.stop()
+        store.delete_job("recovered")
+        operator.slots["kept"] = operator.put_report(store, "kept")
+        if not needs_deleted_jobs:
+            operator.slots["recovered"] = [slot for _, slot in operator.site.reports]
+    until(lambda: store.now() > operator.slots["kept"][-1], "the slots to come due")
+    for store in stores.values():
+        store.close()
+
+    follow_together(operators, procedure_for("Is intact"))
+
+    check_mails(operators, *(["due"] if needs_deleted_jobs else []))
+    for operator in operators:
+        expected = [(job, slot) for job, slots in operator.slots.items() for slot in slots]
+        assert sorted(operator.site.reports) == sorted(expected)
 
 
 @pytest.mark.release
