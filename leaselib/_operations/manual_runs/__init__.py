@@ -6,8 +6,8 @@ Both take these steps. The last two share one `caller_wait`.
 | --- | --- | --- |
 | Choose the slot, for a rerun | `reruns` | `rerun_targets` |
 | Check that an instance can start the job | `starting` | `registration`, `refusals` |
-| Have a dead run continued or closed | `starting` | `dead_runs` |
-| Store a request, and wait for its run | `requesting` | |
+| Have an instance continue or end a dead run | `starting` | `dead_runs` |
+| Store a run request, and wait for its run | `requesting` | |
 """
 
 from leaselib.errors import RunRefusedError

@@ -1,7 +1,8 @@
 """Have an instance continue a dead run, because no rerun or extra run can start while it is unfinished.
 
-After a downtime, instances leave a dead run for the job's next slot to replace, unless a caller waits for it. The
-caller shows that with a run request that already names the dead run, and so cannot start another one.
+After downtime, instances may not take over a dead run, because the job's next slot will replace it. They do take it
+over if a caller of `run_now` or `rerun` is waiting. The caller shows that it waits by adding a run request
+(`_model.run_requests`) to the job's record. That request already has the dead run's slot, so it starts no new run.
 """
 
 from __future__ import annotations
@@ -24,16 +25,17 @@ from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 
 Follower = Callable[[Run], object]
-"""Waits for the end of a continued run, however long that takes."""
+"""Waits for the end of a continued run, however long that takes. The CLI supplies one."""
 
 current_follower: ContextVar[Follower | None] = ContextVar("leaselib_follower", default=None)
 
 
 @contextmanager
 def following_continued_runs(follower: Follower) -> Iterator[None]:
-    """Let this thread's requests outwait a continued run, instead of being refused if it outlasts their `wait`.
+    """Let this thread's manual runs call `follower` to wait for a continued run that is in their way.
 
-    This is no argument of `Store.run_now` and `Store.rerun`, because a custom store may override those methods.
+    Without a follower, a manual run is refused if the continued run outlasts its `wait`. The follower is in a context
+    variable instead of an argument of `Store.run_now` and `Store.rerun`, because a custom store may override those.
     """
     token = current_follower.set(follower)
     try:
@@ -52,7 +54,7 @@ def does_requested_work(state: JobState, run: RunRecord, rerun_of_ms: int | None
     if run.original_ms == rerun_of_ms:
         return True
     if _has_former_arguments(state, run):
-        return False  # It continues with those, but the caller expects a call with the current ones.
+        return False  # The run continues with its old arguments, but the caller expects a call with the current ones.
     repeats_extra_run = rerun_of_ms is None and run.is_extra
     return has_no_context or repeats_extra_run  # All calls without `ctx` are alike, and so are all extra runs.
 
@@ -86,7 +88,10 @@ class TakeoverWait:
         self._deadline_ms = wait.left_ms() + self._now_ms()
 
     def await_takeover(self, request_id: str, repaired_slot_ms: int | None = None) -> None:
-        """Wait until the run is continued or closed, or the time is up. Its success also repairs `repaired_slot_ms`."""
+        """Ask for a takeover, and wait until the run is continued or has ended, or the time is up.
+
+        If the continued run succeeds, it also counts as a successful rerun of `repaired_slot_ms`.
+        """
         request = RunRequest(self._deadline_ms, self.run.slot_ms, repaired_slot_ms)
         try:
             self._update(request_change(request_id, request) | {LAST_REQUEST_KEY: request_id})
@@ -95,7 +100,7 @@ class TakeoverWait:
                     break
         finally:
             replacement = None  # None deletes the request.
-            if self.is_continued:
+            if self.is_continued:  # For a rerun, a request must stay so that an instance records the outcome.
                 replacement = run_requests.after_caller_left(self.run.slot_ms, repaired_slot_ms)
             with suppress(StoreError):  # Housekeeping disposes of old requests.
                 self._update(request_change(request_id, replacement))

@@ -38,7 +38,7 @@ class ExtraRuns(StartingAction):
         shared_wait = CallerWait(wait_ms)
         if continued := self._continue_dead_runs(state, None, shared_wait):
             return continued
-        if state.unfinished:  # There may have been a wait, so look again.
+        if state.unfinished:  # `_continue_dead_runs` may have waited for these runs, so read the job again.
             state = self._check_no_run_in_the_way(job, wait_ms)
         run = Requester(self._store, self._timeout).request(state, new_request_id(), None, shared_wait)
         due_ms = state.facts.due_ms
@@ -55,17 +55,18 @@ class ExtraRuns(StartingAction):
         return run
 
     def prepare_own_run(self, job: str, schedule: str, wait: Duration, *, allows_overlap: bool) -> Settlement | None:
-        """Clear the way for a run that the caller will claim itself, or raise RunRefusedError.
+        """Prepare an extra run that the caller claims and executes in its own process, or raise RunRefusedError.
 
-        That run would supersede the job's due slots without a trace. A running instance gets `wait` to start them.
-        If there is none, they are settled, and the settlement is returned. `schedule` is the caller's own
-        description of the job's schedule, in case no instance has lived long enough to register it.
+        That run would supersede the job's due slots without a trace. So a running instance gets `wait` to start those
+        slots first. If no instance has the job, or the latest of those slots is paused, this method records them as
+        lost or skipped, and returns that update. `schedule` is the caller's own description of the job's schedule, in
+        case no instance has lived long enough to register it.
         """
         wait_ms = duration_ms("wait", wait, min_ms=0)
         shared_wait = CallerWait(wait_ms)
         settler = Settler(self._store, self._timeout)
         state = self._read(job)
-        if state.unfinished and self._find_holders(job) is not None:
+        if state.unfinished and self._find_running_instances(job) is not None:
             if continued := self._continue_dead_runs(state, None, shared_wait):
                 raise refusal(
                     "overlap",
@@ -74,6 +75,7 @@ class ExtraRuns(StartingAction):
                 )
         while True:
             state, now_ms = self._read(job), self._now_ms()
+            # Settling needs a schedule. Supply one under the key for unregistered jobs, in this copy of the state only.
             state = with_changes(state, {registry.IMPORTED_SCHEDULE_KEY: schedule_text_of(state) or schedule})
             check_not_running(state, allows_overlap, now_ms)
             check_no_takeover_pending(state, now_ms)
@@ -83,7 +85,7 @@ class ExtraRuns(StartingAction):
             if settlement is None:
                 break
             is_paused = settlement.skipped[-1].reason == "paused"
-            nobody_will_start_it = is_paused or self._find_holders(job) is None
+            nobody_will_start_it = is_paused or self._find_running_instances(job) is None
             if nobody_will_start_it and self._send(UpdateJobMetadata.of(job, settlement.changes, settlement.expected)):
                 break
             if shared_wait.is_over():

@@ -1,4 +1,4 @@
-"""Ask the running instances for a run, and wait until it starts.
+"""Ask the running instances for a manual run, and wait until it starts.
 
 The caller adds a `RunRequest` to the job's record. The claim that starts the run writes its slot into the request.
 """
@@ -71,8 +71,10 @@ class Requester:
         return self._collect(job, request_id, request, slot_ms)
 
     def _submit(self, state: JobState, request_id: str, request: RunRequest, wait: CallerWait, check: Check) -> None:
+        # Each new run request changes `LAST_REQUEST_KEY`. So the update fails if another was added since the read.
         changes = request_change(request_id, request) | {LAST_REQUEST_KEY: request_id}
-        while request_id not in state.facts.run_requests:  # A resent update fails, but the first has applied.
+        # It also fails if it is resent after a lost response. The record then has the request, which ends the loop.
+        while request_id not in state.facts.run_requests:
             update = UpdateJobMetadata.of(state.job, changes, state.facts.expected(LAST_REQUEST_KEY))
             (is_stored,) = send_all(self._store, [update], self._timeout, None)
             if is_stored or wait.is_over():
@@ -115,7 +117,10 @@ class Requester:
             ) from error
 
     def _collect(self, job: str, request_id: str, request: RunRequest, slot_ms: int) -> Run:
-        """Dispose of a consumed request and return its run."""
+        """Return the run that a request has started, and delete the request.
+
+        The request of a rerun is rewritten instead, and stays until an instance has recorded the rerun's outcome.
+        """
         slot = from_ms(slot_ms)
         started = f"Job {job!r} has started (slot {format_iso(slot)})"
         changes = request_change(request_id, run_requests.after_caller_left(slot_ms, request.rerun_of_ms))

@@ -39,7 +39,8 @@ def is_past_slot(state: JobState, slot_ms: int, now_ms: int, handler_pause: Call
     first_ms = first_unsettled_ms(state, schedule, now_ms)
     if first_ms is None or slot_ms < first_ms:
         return True
-    # A paused stored job keeps its due time until it is resumed. Only its last slot runs then.
+    # A paused stored job keeps its due time until it is resumed, so its paused slots still look due. They will not run,
+    # and so count as past. The exception is the final slot of the schedule, which runs after the resume.
     facts = state.facts
     if facts.handler is None or schedule.next_ms(slot_ms) is None:
         return False

@@ -32,36 +32,38 @@ class StartingAction(Action):
 
     def _check_can_start(self, job: str, wait_ms: int) -> JobState:
         """Raise unless a run can start. Return the job."""
-        found = await_registration(self._store, lambda: self._find_holders(job), self._timeout, wait_ms)
+        found = await_registration(self._store, lambda: self._find_running_instances(job), self._timeout, wait_ms)
         if found is None:
             self._check_known(job)
             handler = self._read(job).facts.handler
             missing = f"job {job!r}" if handler is None else f"the handler {handler!r} of job {job!r}"
             advice = "Start the application that defines it. If it is running, use `leaselib check` to test the store."
             raise refusal("no-instance", f"No running instance has {missing}. {advice}")
-        state, holders = found
+        state, instances = found
         now_ms = self._now_ms()
-        check_not_running(state, _allows_overlap(state, holders, self._store._local_jobs.get(job)), now_ms)
+        check_not_running(state, _allows_overlap(state, instances, self._store._local_jobs.get(job)), now_ms)
         if kinds.is_one_off(state):
-            check_no_takeover_pending(state, now_ms)  # Its takeover is certain to come, and does the same work.
+            # No later slot replaces a one-off's dead run, and its takeover does the work that the caller asks for.
+            check_no_takeover_pending(state, now_ms)
         check_request_count(state, now_ms)
         return state
 
     def _continue_dead_runs(self, state: JobState, rerun_of_ms: int | None, wait: CallerWait) -> Run | None:
-        """Have the job's dead runs continued or closed, and wait for the end of one that is in the way.
+        """Have an instance continue or end the job's dead runs, and wait for the end of one that is in the way.
 
         Return a continued run that does the requested work itself, because a further run would repeat that work.
         """
         dead_runs = dead_runs_of(state, self._now_ms())
         if not dead_runs:
             return None
+        # All calls of a function without `ctx` are alike, so the continued run of any slot can do the requested work.
         has_no_context = kinds.of_job(state, read_fleet(self._store, self._timeout)) == "no-context"
         for run in reversed(dead_runs):
             does_the_work = does_requested_work(state, run, rerun_of_ms, has_no_context=has_no_context)
             takeover = TakeoverWait(self._store, run, wait, self._timeout)
             takeover.await_takeover(new_request_id(), rerun_of_ms if does_the_work else None)
             if not takeover.is_continued:
-                continue  # It was closed, or it is still dead. In that case the caller's next check refuses.
+                continue  # The run has ended, or is still dead. If it is still dead, the caller's next check refuses.
             slot = format_iso(from_ms(run.original_ms))
             if does_the_work:
                 _log.warning(
@@ -79,7 +81,10 @@ class StartingAction(Action):
         return None
 
     def _await_end(self, takeover: TakeoverWait, slot: str, wait: CallerWait) -> None:
-        """Wait for the end of a continued run, or raise if it outlasts the caller's wait."""
+        """Wait for the end of a continued run, or raise if it outlasts the caller's wait.
+
+        Inside `following_continued_runs`, wait without a limit, and then start the caller's wait anew.
+        """
         if follow := current_follower.get():
             follow(takeover.run.to_run())
             wait.restart()
@@ -101,22 +106,22 @@ class StartingAction(Action):
         check_no_takeover_pending(state, self._now_ms())
         return state
 
-    def _find_holders(self, job: str) -> tuple[JobState, list[Instance]] | None:
+    def _find_running_instances(self, job: str) -> tuple[JobState, list[Instance]] | None:
         """Return a job and the running instances that have it, or None if nothing can run it."""
         fleet = Fleet(self._store.instances(timeout=self._timeout))
         state = self._read(job)
-        holders = [instance for instance in fleet.with_job(state.metadata) if instance.alive]
+        instances = [instance for instance in fleet.with_job(state.metadata) if instance.alive]
         is_local = self._store._local_jobs.can_run(job, state.facts.handler)  # It may not be registered yet.
-        return (state, holders) if holders or is_local else None
+        return (state, instances) if instances or is_local else None
 
     def _allows_overlap(self, state: JobState) -> bool:
-        _, holders = self._find_holders(state.job) or (state, [])
-        return _allows_overlap(state, holders, self._store._local_jobs.get(state.job))
+        _, instances = self._find_running_instances(state.job) or (state, [])
+        return _allows_overlap(state, instances, self._store._local_jobs.get(state.job))
 
 
-def _allows_overlap(state: JobState, holders: list[Instance], local: Job | None) -> bool:
+def _allows_overlap(state: JobState, instances: list[Instance], local: Job | None) -> bool:
     if state.facts.is_stored:
-        return read_options(state, Fleet(holders).options_of_handler(state.facts.handler or "")).allows_overlap
-    if holders:
-        return holders[0].jobs.get(state.job, {}).get("overlap") == "allow"
+        return read_options(state, Fleet(instances).options_of_handler(state.facts.handler or "")).allows_overlap
+    if instances:
+        return instances[0].jobs.get(state.job, {}).get("overlap") == "allow"
     return local is not None and local.options.get("overlap") == "allow"
