@@ -1,6 +1,8 @@
-"""Carry out a plan: queue its reruns, and wait for their outcomes.
+"""Carry out a repair's plan: queue its reruns, and wait for their outcomes.
 
-The progress is kept only in memory. After an interruption, the queued reruns still run and the rest stays listed.
+A job's queue of reruns is limited, so the repair *follows* each job: it polls the record, counts the reruns that have
+ended, and queues more. `JobRepair` makes those decisions for one job, and this module does the I/O. The progress is
+kept only in memory. After an interruption, the queued reruns still run, and the other slots stay listed as missing.
 """
 
 from __future__ import annotations
@@ -30,11 +32,12 @@ from leaselib.errors import LeaselibError
 
 MIN_POLL_INTERVAL_S = 0.02
 MAX_POLL_INTERVAL_S = 0.25
-"""An instance reads a queue again `REFILL_CHECK_MS` after it has run empty. This is short enough to refill it first."""
+"""Short enough to refill an empty queue before an instance reads it once more, after `_core`'s `REFILL_CHECK_MS`."""
 MAX_POLLED_JOBS = 500
-"""All jobs get their first reruns at once, but only this many are followed at a time, so that the cost is linear."""
+"""All jobs get their first reruns at once, but later polls read only this many. Reading all jobs in every poll would
+make a repair's cost grow with the square of their number."""
 LONG_RUN_MS = 10_000
-"""A repair reports that it waits for a run once it has done so for this long."""
+"""How long a repair waits for a run before it reports the wait. It also limits the wait for a dead run to be ended."""
 
 
 @dataclass
@@ -48,11 +51,11 @@ class RepairResult:
         added: By job, the number of reruns that this repair has queued. It lacks the jobs that had an error.
         skipped: How many jobs were left out entirely or in part, by cause.
         dismissed: The jobs whose slots were dismissed, because a function without `ctx` has succeeded.
-        given_up: The jobs that were left after `MAX_FAILURES_IN_A_ROW`.
-        stopped: The jobs that were left because someone else dropped their queued reruns.
+        given_up: The jobs whose repair ended after `MAX_FAILURES_IN_A_ROW`.
+        stopped: The jobs whose repair ended because someone else dropped their queued reruns.
         waiting: By job, what its queued reruns wait for.
-        unqueued: The jobs that were left with more missing slots than their queues hold.
-        overlapped: By job, the slots that were lost during the repair, as when a rerun was in their way.
+        unqueued: The jobs whose repair ended with more missing slots than their queues hold.
+        overlapped: By job, the slots that were lost during the repair, such as those that a rerun displaced.
         failed_calls: By job and slot, the errors of the runs that have failed during the repair.
     """
 
@@ -114,14 +117,14 @@ class PlannedRepair(Action):
             self._follow(clock.SYSTEM.boot_ms() + wait_s * 1000, on_round)
         finally:
             for name in list(self._jobs):
-                self._forget(name)
+                self._stop_following(name)
 
     def _follow(self, until_ms: float, on_round: Callable[[], None]) -> None:
         interval_s = MIN_POLL_INTERVAL_S
         is_first = True
         while self._jobs:
             is_last = clock.SYSTEM.boot_ms() >= until_ms
-            limit = None if is_first or is_last else MAX_POLLED_JOBS  # These two rounds queue reruns for every job.
+            limit = None if is_first or is_last else MAX_POLLED_JOBS  # These two polls queue reruns for every job.
             tried_before = self.result.tried
             self._poll(list(islice(self._jobs, limit)), is_last=is_last)
             is_first = False
@@ -134,25 +137,30 @@ class PlannedRepair(Action):
                 self._store._wait_for_reruns(interval_s)
 
     def _poll(self, names: list[str], *, is_last: bool) -> None:
-        """Store each job's next change, and leave the jobs that need no more attention."""
-        plan = partial(self._next_change, read_fleet(self._store, self._timeout), is_last)
+        """Store each job's next change, and stop following the jobs that are finished, stalled or out of time."""
+        plan = partial(self._advance_job, read_fleet(self._store, self._timeout), is_last)
         for name, outcome in update_jobs(self._store, dict.fromkeys(names, plan), timeout=self._timeout).items():
             if isinstance(outcome, LeaselibError):
                 self.result.errors.add(name, outcome)
-                self._forget(name)
+                self._stop_following(name)
                 continue
             job = self._jobs[name]
             if outcome:
                 job.on_stored()
-            # Even a caller that does not follow the repair waits a moment for this, or one slot would be left out.
+            # If a dead run has no attempts remaining, an instance must end it before its slot's rerun can be queued.
+            # Wait briefly for that even after `wait_s`, or the repair would omit the slot.
             awaits_closing = job.awaits_closing and self._polled_ms < self._started_ms + LONG_RUN_MS
             is_out_of_time = is_last and not awaits_closing
             if is_out_of_time or self._is_stalled(name) or job.is_finished:
-                self._leave(name)
+                self._conclude_job(name)
             elif name in self.result.waiting:
                 self._jobs[name] = self._jobs.pop(name)  # It goes last, so that it keeps no other job from its turn.
 
-    def _next_change(self, fleet: Fleet, is_last: bool, state: JobState, now_ms: int) -> Change | None:
+    def _advance_job(self, fleet: Fleet, is_last: bool, state: JobState, now_ms: int) -> Change | None:
+        """Update the job's progress and `result` from its state, and return the change to store next.
+
+        This may read the job's history. It writes the repair's audit log entry before the first change.
+        """
         name, result = state.job, self.result
         job = self._jobs[name]
         self._polled_ms = now_ms
@@ -160,7 +168,7 @@ class PlannedRepair(Action):
         if wait := self._find_wait(state, fleet, now_ms):
             result.waiting[name] = wait
         done_before = job.done
-        work = self._read_work(state, fleet, now_ms)
+        work = self._refresh_work(state, fleet, now_ms)
         is_leaving = is_last or self._is_stalled(name)
         change = job.next_change(work, now_ms, is_last=is_leaving)
         result.done += job.done - done_before
@@ -183,11 +191,14 @@ class PlannedRepair(Action):
         return "run" if waited_ms > LONG_RUN_MS else None
 
     def _is_stalled(self, name: str) -> bool:
-        """Return whether to leave a job, because its reruns cannot start until somebody steps in."""
+        """Return whether to stop following a job, because its reruns cannot start until somebody steps in."""
         return not self._plan.tries_all and self.result.waiting.get(name) not in (None, "run")
 
-    def _read_work(self, state: JobState, fleet: Fleet, now_ms: int) -> MissingWork:
-        """Return what a job is still missing. Read its history only if its state has changed."""
+    def _refresh_work(self, state: JobState, fleet: Fleet, now_ms: int) -> MissingWork:
+        """Return what a job is still missing. Read its history only if its state has changed.
+
+        Such a read also updates the job's `holds`, the slots to try again, and `result.failed_calls`.
+        """
         name, state = state.job, without_traceback(state)
         reviewed_state, work = self._reviews.get(name, (None, None))
         if work is None or reviewed_state != state:
@@ -209,8 +220,9 @@ class PlannedRepair(Action):
             if is_new or run.slot_ms in unfinished_slots:
                 self.result.failed_calls[run.job, run.slot_ms] = run.error or ""
 
-    def _leave(self, name: str) -> None:
-        job = self._forget(name)
+    def _conclude_job(self, name: str) -> None:
+        """Stop following a job, and add its outcome to `result`. This may dismiss slots and write to the audit log."""
+        job = self._stop_following(name)
         self.result.added[name] = job.added
         self.result.skipped.update(job.left_out(self._polled_ms))
         if job.has_given_up:
@@ -219,15 +231,16 @@ class PlannedRepair(Action):
             self.result.stopped.append(name)
         elif job.has_unqueued_slots:
             self.result.unqueued.append(name)
+        # All calls of a function without `ctx` are alike, so one success makes reruns of its other slots unnecessary.
         call_stands_for_other_slots = job.plan.rule == "no-context" and len(set(job.plan.work.end_slots)) > 1
         if call_stands_for_other_slots:
             if job.done:
-                self._dismiss([job.plan])  # An instance has done this already, unless it runs an older release.
+                self._dismiss([job.plan])  # The runner has dismissed them already, unless it runs an older release.
             elif job.awaited_slots:  # An instance will dismiss them, so record now who asked for that.
                 self._audit(self._record(name, "dismiss")._replace(selection="slots before the next success"))
 
-    def _forget(self, name: str) -> JobRepair:
-        """Stop following a job, and note what remains of it. This needs no store, so it also works after an error."""
+    def _stop_following(self, name: str) -> JobRepair:
+        """Stop following a job, and add its remaining work to `result`. This does no I/O, so it works after errors."""
         job = self._jobs.pop(name)
         self._reviews.pop(name, None)
         self.result.queued += len(job.awaited_slots)
@@ -240,7 +253,10 @@ class PlannedRepair(Action):
         return job
 
     def _dismiss(self, jobs: list[JobPlan]) -> None:
-        """Dismiss the slots before the last success of functions without `ctx`. Report it only if none of them stay."""
+        """Dismiss the slots before the last success of functions without `ctx`.
+
+        Report a job as dismissed only if its latest planned slot precedes that success and all remaining ranges.
+        """
         last_planned_slots = {job.state.job: max(job.work.end_slots) for job in jobs}
         cleared: dict[str, bool] = {}
 

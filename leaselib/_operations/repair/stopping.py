@@ -1,4 +1,7 @@
-"""Stop a repair by dropping its queued reruns. Their slots stay listed, and a command that follows them ends."""
+"""Stop a repair by dropping its queued reruns.
+
+Their slots stay listed as missing. A `rerun` command that is waiting for those reruns notices the drop, and ends.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from leaselib._operations.updates import Change, update_jobs
 from leaselib.errors import LeaselibError
 
 QUEUED_RERUNS = "queued reruns"
-"""How the selection of the audit entry begins. It tells this action from the cancellation of a run."""
+"""How the `selection` in the audit log entry begins. It distinguishes this action from the cancellation of a run."""
 
 
 class RepairStop(Action):
