@@ -10,5 +10,5 @@
 | `open_transactions` | Warn about a put that can outrun Django's commit |
 | `deleting` | Write deletions, and name the missing work that goes with them |
 | `job_search` | Read jobs back, and find them |
-| `later_tries` | End the tries of a one-off that is cancelled |
+| `later_tries` | Keep `retry_later` from running a cancelled one-off again |
 """

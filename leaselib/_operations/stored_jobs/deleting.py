@@ -1,4 +1,4 @@
-"""Delete stored jobs, and name the missing work that goes with them."""
+"""Delete stored jobs. A deletion also discards the job's missing work, so log a warning that names those slots."""
 
 from __future__ import annotations
 
@@ -28,10 +28,14 @@ class Deletion:
         self._missing_work: dict[str, str] = {}
 
     def plan(self, state: JobState, now_ms: int) -> Change | None:
-        """Return the change that deletes a stored job, or None if there is no such job."""
+        """Return the change that deletes a stored job, or None if there is no such job.
+
+        This may read the job's runs, and remembers its missing work for the warning that `write` logs.
+        """
         change = put_planning.plan_delete(state, now_ms)
         if change is not None:
-            # Like a pause, a deletion loses the waiting slots, except for one that is still within its jitter.
+            # The warning also names the overdue slots that a pause at this time would list as lost. So settle them as
+            # for a pause, but only in a copy of the state.
             settled = self._settler.before_pause(Change({}, {}), state, now_ms).change
             self._missing_work[state.job] = self._describe_listed_slots(with_changes(state, settled.changes), now_ms)
         return change
@@ -54,8 +58,8 @@ class Deletion:
         change = self.plan(state, now_ms)
         if change is None:
             return None
-        # "keep" would hold the runs for a long `catch_up`. As at the end of a retention, late claims need no such
-        # guard: they carry the version that is deleted here.
+        # The key `keep` delays the removal of runs for as long as a late claim could repeat them, which is long with a
+        # large `catch_up`. Resetting it is safe: such a claim carries the deleted version, so the store refuses it.
         unchanged = state.facts.expected("paused")
         return Change({**change.changes, "keep": 0}, change.expected | unchanged)
 

@@ -46,6 +46,7 @@ class NewOneOff(Put):
         self.delay_ms = duration_ms("delay", delay, min_ms=0)
         serial = next(_serial_numbers(os.getpid()))
         name = generated_names.build(check_name("handler", handler), serial, randomness.SYSTEM.token())
+        # The time 0 is a placeholder, which `plan_edit` replaces.
         super().__init__(store, name, handler, At(from_ms(0)), kwargs, retention, **options)
 
     def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
@@ -58,7 +59,10 @@ class NewOneOff(Put):
 
 @cache
 def _serial_numbers(_process_id: int) -> Iterator[int]:
-    """Return a process's counter. It begins at random, so that the shortened names of forked workers differ."""
+    """Return a process's counter for job names.
+
+    Displays shorten a generated name to this number. It begins at random, so that forked workers' jobs look different.
+    """
     return itertools.count(round(randomness.SYSTEM.uniform(0, 2**31)))
 
 
@@ -91,14 +95,14 @@ def enqueue(
     atomic = _atomic_connection(store, connection, using)
     if atomic is None:
         write(connection)
-    elif transactions.is_in_test_case(atomic):
+    elif transactions.is_in_test_case(atomic):  # A Django `TestCase` never commits, so write now and undo it later.
         write(connection)
         rollbacks.on_rollback(atomic, partial(update_job, store, job.name, plan_delete, timeout=timeout))
-    elif connection is not None:
+    elif connection is not None:  # The caller has chosen the transaction.
         write(connection)
-    elif store._can_join_transaction_of(atomic):
+    elif store._can_join_transaction_of(atomic):  # Django's connection leads to the store's own database.
         write(atomic)
-    elif transactions.commits_at_exit(atomic):
+    elif transactions.commits_at_exit(atomic):  # The store cannot join the transaction, so write after the commit.
         write_together = partial(write_after_commit, store, timeout=timeout)
         commit_groups.on_commit(atomic, CommittedJob(job, wake_instance), write_together, key=store)
     else:

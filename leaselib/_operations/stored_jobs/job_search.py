@@ -146,7 +146,8 @@ def _narrow_indexes(store: Storage, search: _Search, timeout: float) -> list[Fin
 
     needs_slot = search.state == "waiting" or search.due_before_ms is not None
     if search.handler is None:
-        # Without a time limit, `overdue` lists every job that has a due slot and is not paused without an end.
+        # The index `overdue` holds the time at which each job will become overdue. So without `max_ms`, it yields every
+        # job that has a next slot and is not paused indefinitely.
         return [FindJobs("overdue")] if needs_slot else None
     queries = [FindJobs("due", search.handler)]
     if not needs_slot:  # A handler's index lacks its jobs that are paused without an end, and the finished ones.
@@ -200,6 +201,7 @@ def _to_stored_job(state: JobState, moment: _Moment) -> StoredJob:
         kwargs=definition.kwargs,
         options=definition.options,
         paused=bool(active),
+        # A pause skips slots, except that the final slot of a stored job's schedule waits until the pause ends.
         next_run_time=optional_time(next_run_ms(schedule, facts.due_ms, pauses, moment.now_ms, last_slot_waits=True)),
         retention=(facts.retention_ms or 0) / 1000,
         paused_by_handler=bool(active) and facts.pause not in active,

@@ -1,4 +1,8 @@
-"""End the tries of a one-off whose run is cancelled just as it fails."""
+"""Keep `ctx.retry_later()` from running a one-off again after its run was cancelled.
+
+When such a run fails, its runner first stores a new due time, the next *try*, and then ends the run. A cancellation can
+arrive just before or between those two requests. The job would then run again, although the cancellation succeeded.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +25,17 @@ _log = get_logger("leaselib.store")
 
 
 def withdraw_next_tries(store: Storage, cancelled: Sequence[Run], timeout: float) -> None:
-    """Keep any try from following these runs."""
+    """Remove the next tries that these runs have stored, and make the store refuse those that are still in transit."""
     runs = {(run.job, to_ms(run.slot)) for run in cancelled}
 
     def plan(state: JobState, now_ms: int) -> Change | None:
         if not state.facts.is_stored or not is_one_off(state):
             return None
-        changes: MetadataChanges = {"version": new_version()}  # The store then refuses a try that is on its way.
+        # The runner's update that stores a try expects the old version, so a new version makes that update fail.
+        changes: MetadataChanges = {"version": new_version()}
         later = later_tries.waiting_try(state)
         if later is not None and (state.job, later.failed_ms) in runs:
+            # A job does not count as failed while it waits for a try. Without the try, its last run's failure counts.
             changes |= later_tries.withdrawal(state, now_ms) | edits.count_as_failed(True)
         return Change(changes, later_tries.try_guard(state))
 

@@ -73,7 +73,8 @@ def plan_put(
         due_ms = shared_due_ms(old_schedule, facts.due_ms, schedule, now_ms)
         if due_ms is None:
             due_ms = _first_slot_ms(schedule, state, now_ms)
-            changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)  # Do not count the time before now.
+            # If the first slot is in the past, count the time until the job is overdue from now instead.
+            changes["overdue_after"] = overdue_after_ms + max(0, now_ms - due_ms)
         changes |= {"since": now_ms, "due": due_ms, "expires": None, "schedule": None}
     elif facts.expires_ms is not None:  # The job has finished, and the edit starts its retention anew.
         changes["expires"] = now_ms + retention_ms
@@ -84,7 +85,8 @@ def plan_put(
         expected["due"] = facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
     if has_new_schedule and old is not None:
         previous = schedule_of(state)
-        # No recurring slot does the work of a failed one-off, so that work stays listed.
+        # If a one-off gets a new time, the new run does its work, so `forget_one_off` drops its queued reruns and its
+        # missing slot. But no recurring slot does the work of a failed one-off, so that work stays listed as missing.
         takes_over_its_work = isinstance(schedule, At) or not facts.has_failed
         if not isinstance(schedule, At) and later_tries.waiting_try(state) is not None:
             changes |= edits.count_as_failed(True)  # Only the waiting try has kept the job from counting as failed.
@@ -140,7 +142,10 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
 
 
 def shared_due_ms(old: str | None, due_ms: int | None, new: Schedule | None, now_ms: int) -> int | None:
-    """Return a new recurring schedule's latest slot if it is waiting to run under the schedule `old` too."""
+    """Return the latest past slot of a new recurring schedule, if that slot is also waiting under the schedule `old`.
+
+    Suppose that an hourly job becomes half-hourly at 10:00:02, before 10:00 has started. Keeping 10:00 due lets it run.
+    """
     old_schedule = read_schedule(old)
     if old_schedule is None or due_ms is None or new is None or isinstance(new, At):
         return None
@@ -178,10 +183,10 @@ def _has_run_for(state: JobState, time_ms: int) -> bool:
     if newest is None:
         return False
     if later is not None and later.failed_ms == newest.slot_ms:
-        return False  # It has left its work to a later try, which an edit may have replaced since.
+        return False  # The run failed and asked for a later try. Its work is undone even if an edit replaced that try.
     if newest.slot_ms == time_ms:
         return True
-    # If an unfinished extra run fails, nothing is listed as missing. So the one-off cannot rely on it.
+    # An unfinished extra run does not count as doing the one-off's work, because its failure would not be listed.
     does_the_work = newest.status == "success" or (newest.status == "running" and not newest.is_extra)
     return does_the_work and later_tries.one_off_time_ms(newest) == time_ms
 

@@ -1,7 +1,8 @@
 """Write enqueued jobs outside the caller's transaction, and name those that may be lost.
 
 The caller has usually committed its rows by now, so a job is lost if the process ends first. Many jobs therefore go in
-batches. The jobs of a batch share one time, and their names keep them in order: see `_model.generated_names`.
+batches. The jobs of a batch get their due times from one reading of the clock. Jobs with equal times are found in the
+order of their names, which `_model.generated_names` makes the order of the `enqueue` calls.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from leaselib.errors import StoreError
 
 BATCH_SIZE = 100
 UNBATCHED_JOBS = 10
-"""A commit's first jobs are written one by one. If a small commit fails, no job after the error's `job` has then been
-sent, which programs for release 1.1 rely on."""
+"""A commit's first jobs are written one by one. If such a write fails, no job after the one in `StoreError.job` has
+been sent. Release 1.1 wrote all jobs that way, and programs written for it rely on this to know what to repeat."""
 _RETRY_INTERVAL_MS = 100
 
 _log = get_logger("leaselib.scheduler")
@@ -38,7 +39,16 @@ class CommittedJob(NamedTuple):
 
 @dataclass(repr=False)
 class _Progress:
-    """How many of a commit's adjacent jobs the store has confirmed."""
+    """How far the writing of a committed transaction's jobs has got.
+
+    The application's own `on_commit` callbacks can lie between the jobs. Each unbroken sequence is written separately.
+
+    Attributes:
+        jobs: The jobs of this sequence.
+        earlier_jobs: How many jobs of the transaction precede them.
+        count_later_jobs: Counts those that follow. That walks the rest of the transaction, so it is done on demand.
+        stored: How many of `jobs` the store has confirmed.
+    """
 
     jobs: Sequence[CommittedJob]
     earlier_jobs: int
@@ -89,7 +99,8 @@ def write_after_commit(
         while batch := progress.next_batch():
             _write_with_retries(store, [job.put for job in batch], timeout)
             progress.stored += len(batch)
-            batch[0].wake_instance()  # Only for the oldest, because the instance loads that job ahead of the others.
+            # Waking makes the instance load that job ahead of the others, so do it only for the oldest, to keep order.
+            batch[0].wake_instance()
     except StoreError as error:
         raise _with_advice(error, jobs[progress.stored].put, progress.describe_rest()) from error
     except BaseException as error:  # For example, gunicorn's timeout raises SystemExit.
@@ -101,7 +112,10 @@ def write_after_commit(
 
 
 def report_cut_off(threads: Iterable[threading.Thread]) -> None:
-    """Name the jobs that these threads have yet to store. The process is about to end without an exception in them."""
+    """Log the jobs that these threads have yet to store, when the process is about to exit.
+
+    The exit raises no exception in those threads, so `write_after_commit` cannot log the jobs itself.
+    """
     for thread in threads:
         progress = _in_progress.get(thread)
         if progress is not None and (rest := progress.describe_rest()):
@@ -113,10 +127,14 @@ def report_cut_off(threads: Iterable[threading.Thread]) -> None:
 
 
 def _write_with_retries(store: Storage, puts: Sequence[Put], timeout: float) -> None:
-    """Store jobs despite a lost connection or a restart. Only this call can repeat the write under the same names."""
+    """Store jobs despite a lost connection or a restart.
+
+    A retry here is safe, because it uses the same job names. A new call of `enqueue` could create a duplicate.
+    """
     timeout_ms = timeout * 1000
-    may_expire = any(put.retention_ms < 2 * timeout_ms for put in puts)  # It could run, expire and be stored again.
-    give_up_ms = clock.SYSTEM.boot_ms() + timeout_ms / 2  # A timeout is not waited for twice.
+    # Do not retry if a job could run and expire meanwhile, because the retry would store and run it again.
+    may_expire = any(put.retention_ms < 2 * timeout_ms for put in puts)
+    give_up_ms = clock.SYSTEM.boot_ms() + timeout_ms / 2  # A write that times out ends after this, so is not retried.
     for retries in itertools.count():
         try:
             StoredJobs(store, connection=None, timeout=timeout).put(*puts)
@@ -136,7 +154,10 @@ def _write_with_retries(store: Storage, puts: Sequence[Put], timeout: float) -> 
 
 
 def _describe_doubt(put: Put) -> str:
-    """Advise a put under the job's own name. Asking `view` first is not safe, as it could overtake a delayed write."""
+    """Say that a job may not be stored, and advise a put under the job's own name.
+
+    Looking the job up with `view` first would not be safe, because a delayed write could arrive after that read.
+    """
     return (
         f"The job {put.name!r} of handler {put.handler!r} may not be stored. To store it without running it twice, "
         "call scheduler.put_job(name, handler, At(when), kwargs=kwargs, replace=False) with that name and the job's "
