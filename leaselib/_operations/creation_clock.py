@@ -1,14 +1,19 @@
-"""Remember the store's time while a program creates one job after another."""
+"""Estimate the store's time, so that creating a one-off takes one round trip instead of two.
+
+A put normally reads the job and the store's time before it writes. If a recent put found only unused job names, the
+next name is probably unused too. `stored_jobs.editing` then skips the read, and takes the time from here.
+"""
 
 from __future__ import annotations
 
 from leaselib._util import clock
 
 MAX_AGE_MS = 10_000
+"""How long a reading is used. The estimate relies on this machine's clock, which can drift from the store's."""
 
 
 class CreationClock:
-    """The store's time, as read by a recent put that found only unused names. It is thread-safe."""
+    """The last reading of the store's time, advanced by the time that has passed since. It is thread-safe."""
 
     def __init__(self) -> None:
         self._reading: tuple[int, int] | None = None

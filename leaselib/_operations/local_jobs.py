@@ -13,10 +13,10 @@ class JobLookup(Protocol):
     """The part of `SchedulerInternals` that answers for one job."""
 
     def find_job(self, name: str) -> Job | None:
-        """Return one job, without the cost of a snapshot."""
+        """Return one job, without copying all jobs as `Scheduler.jobs` does."""
 
     def can_run(self, name: str, handler: str | None) -> bool:
-        """Return whether the source is running and has a job or, for a stored job, its handler."""
+        """Return whether the scheduler is running and has a job or, for a stored job, its handler."""
 
 
 class JobSource(Protocol):
@@ -37,11 +37,11 @@ class LocalJobs:
         self._sources: WeakRegistry[JobSource] = WeakRegistry()
 
     def attach(self, source: JobSource) -> None:
-        """Include a source's jobs until it is garbage collected."""
+        """Include a scheduler's jobs until it is garbage collected."""
         self._sources.add(source)
 
     def get(self, name: str) -> Job | None:
-        """Return the job of that name, if any source defines one."""
+        """Return the job of that name, if any scheduler defines one."""
         for source in self._sources:
             if (job := source._internals.find_job(name)) is not None:
                 return job
@@ -53,5 +53,5 @@ class LocalJobs:
             yield from source.jobs
 
     def can_run(self, name: str, handler: str | None) -> bool:
-        """Return whether a running source has a job or, for a stored job, its handler."""
+        """Return whether a running scheduler has a job or, for a stored job, its handler."""
         return any(source._internals.can_run(name, handler) for source in self._sources)

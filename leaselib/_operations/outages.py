@@ -1,4 +1,8 @@
-"""Tell a restart of the store, which is worth waiting for, from an outage, in which waiting would tie up a site."""
+"""Decide whether `enqueue` should keep retrying a failed write.
+
+A restart of the store is short, and worth waiting for. In a longer outage, waiting would block the web application's
+threads. So the retries stop once writes have been failing for `RESTART_MS`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Decide how a pause or a resume changes a job's record.
 
-A *bulk* pause is a pause of all jobs, and a job's *own* pause is any other. The key `paused` holds the one in force.
+A *bulk* pause is a pause of all jobs, and a job's *own* pause is any other. The key `paused` holds the one in effect.
 During a bulk pause, the key `bulk_pause` keeps the own pause, so that ending only the bulk pause restores it.
 """
 
@@ -18,20 +18,21 @@ from leaselib._util.formatting import format_iso
 def plan_pause(facts: JobFacts, pause: Pause) -> Change:
     """Return the change that replaces a job's pause, even with a shorter one."""
     changes = pause_changes(pause) | _paused_from_change(facts, pause)
-    if facts.is_dropped:  # A paused job is never hidden.
+    # A job in code is hidden if a deploy seems to have removed it. Show it again, so that operators can see its pause.
+    if facts.is_dropped:
         changes |= {"removed": None, "expires": None}
     return Change(changes, facts.expected("removed"))
 
 
 def describe_shortened_pause(earlier: Iterable[Pause | None], pause: Pause) -> str | None:
-    """Return a warning if a pause ends sooner than another actor's, which it replaces. `earlier` are those in force."""
+    """Return a warning if `pause` ends sooner than another actor's pause among `earlier`, which it replaces."""
     if pause.until_ms is None:
         return None
     for replaced in earlier:
         if replaced is None or replaced.actor == pause.actor or _lasts_as_long(pause, replaced):
             continue
         if replaced.until_ms is not None and replaced.reason == pause.reason:
-            continue  # The same code on another host, such as a handler that backs off from a rate limit.
+            continue  # The same code on another machine, such as a handler that backs off from a rate limit.
         end = "without an end" if replaced.until_ms is None else f"until {format_iso(from_ms(replaced.until_ms))}"
         reason = f" ({replaced.reason!r})" if replaced.reason else ""
         return (
@@ -60,7 +61,10 @@ def plan_own_pause(facts: JobFacts, pause: Pause) -> Change | None:
 
 
 def plan_resume(facts: JobFacts, ended: Pause, *, bulk_only: bool) -> Change | None:
-    """Return the change that ends a job's pause, or None if there is nothing to end."""
+    """Return the change that ends a job's pause, or None if there is nothing to end.
+
+    `ended` is a pause that ends now. It is stored instead of deleting the key, so that paused slots are not caught up.
+    """
     current = facts.active_pause(ended.since_ms)
     remaining = facts.own_pause(ended.since_ms) if bulk_only else None
     if current is None or current == remaining:
@@ -79,7 +83,7 @@ def bulk_pause_changes(pause: Pause, own: Pause | None) -> MetadataChanges:
 
 
 def _paused_from_change(facts: JobFacts, pause: Pause) -> MetadataChanges:
-    """Return the change that notes when a pause begins, unless it continues one that is in force."""
+    """Return the change that records when a pause begins, unless it continues one that is in effect."""
     return {} if facts.active_pause(pause.since_ms) else {"paused_from": pause.since_ms}
 
 

@@ -1,4 +1,4 @@
-"""Keeps an earlier scheduler of this process from running an outdated function.
+"""Keep an earlier scheduler of this process from running an outdated function.
 
 Rerunning a notebook cell creates another scheduler and another function, while the first scheduler keeps running.
 """

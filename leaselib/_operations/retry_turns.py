@@ -1,8 +1,9 @@
-"""Let the threads of one process take turns to retry a contested job, in one queue for each connection.
+"""Let the threads of one process take turns to retry an update of a job that many of them are changing.
 
-Threads that share a connection otherwise all read the job before any of them writes it, so only one write wins in each
-round. A single queue would be slower if other processes compete too, because the store would be idle while the one
-thread backs off. A turn only saves conflicts: the store still checks each write.
+Otherwise, threads that share a connection all read the job before any of them writes it, and only one write wins. So
+they wait in queues. A job has as many queues as the store has connections, and threads join them in rotation. A single
+queue would be slower if other processes compete too, because the store would be idle while its one active thread sleeps
+after a conflict. The queues only reduce conflicts: the store still checks each write.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ def read_review(store: Storage, state: JobState, timeout: float, connection: Any
 def read_reviews(
     store: Storage, states: Sequence[JobState], searched_runs: int, timeout: float, connection: Any = None
 ) -> list[Review]:
-    """Review several jobs in one batch. A malformed run is left out."""
+    """Return which slots of each job need a rerun, with one batch of reads. Ignore malformed runs."""
     reads = [reviewing.reads(state, searched_runs) for state in states]
     requests = list(chain(*reads))
     responses = map(unless_malformed, send(store, requests, timeout, connection) if requests else ())
