@@ -126,7 +126,7 @@ def _check_other_keys(connection: NodeConnection, deadline: Deadline) -> Iterato
 
 
 def _check_database_isolation(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Iterator[Finding]:
-    """Detect a server that accepts SELECT but ignores it: another database then shows the same epoch."""
+    """Detect a server that accepts SELECT but ignores it. Another database then has the same random `epoch` value."""
     database = config.server_options["db"]
     other = 1 if database == 0 else 0
     key = Keyspace(config.namespace, sharded=False).for_namespace(EPOCH).first
@@ -185,7 +185,7 @@ def evaluate_server(info: ServerInfo | Exception, wait_replicas: int) -> list[Fi
             advice += " To check that here, grant the user +info +config|get, or use an administrator's URL."
         return [warning("server", f"settings are not readable: {info!s:.100}", advice)]
     if isinstance(info, Exception):
-        cause = to_store_error(info, "It")
+        cause = to_store_error(info, "It")  # The message begins with "It", meaning the node, instead of a URL.
         remedy = "Restore the node or promote a replica" if cause.transient else str(cause)
         advice = f"Jobs on this node cannot start. {remedy}."
         return [error("server", f"unavailable: {info!s:.100}", advice)]
@@ -320,7 +320,7 @@ def evaluate_transport(config: RedisConfig) -> Finding:
     if config.tls:
         remedy = "remove ssl_cert_reqs and ssl_check_hostname from the URL, if the server's certificates allow that"
     return evaluate_network(
-        "TLS without server verification" if config.tls else "not encrypted",
+        "TLS without server verification" if config.tls else "not encrypted",  # Shown only if it is not verified.
         is_local=config.mode is Mode.UNIX or is_local_server,
         is_verified=bool(config.server_options.get("ssl_check_hostname")),
         remedy=remedy,

@@ -19,8 +19,9 @@ ACL_RULES = (
 )
 """All permissions that the store uses.
 
-Older ACLs lack the last five. Reading the due stored jobs needs ZRANGEBYLEX. The warning about eviction needs INFO.
-Every other use has a slower fallback.
+An ACL that was written for an earlier leaselib release may lack the last five. The oldest ACLs also lack SREM.
+Reading the due stored jobs needs ZRANGEBYLEX. The warning about eviction needs INFO. Every other use has a slower
+fallback.
 """
 
 REINDEX_ACL_RULES = "+scan +hscan +sscan +zscan"
@@ -36,7 +37,8 @@ _DENIED_PERMISSION = "denied permission"  # Our own wording, which `is_permissio
 _DENIED = "noperm|no permission|acl failure|executing the script can't"
 _REINDEX = "If it has stored jobs, then run `leaselib reindex` with the new URL"
 
-# The first matching pattern applies. Unknown commands come first, because the server quotes their arguments.
+# The first matching pattern applies. Unknown commands come first: the server quotes their arguments in its error, and
+# those could match a later pattern.
 # The placeholders are the schemes for one server and for a cluster, with TLS if the URL has it.
 _PERMANENT_ERRORS = {
     "unknown command .sentinel": (

@@ -35,7 +35,10 @@ _encode_json = json.JSONEncoder(ensure_ascii=False, check_circular=False, separa
 
 
 class Access(enum.Enum):
-    """What a script call does before it runs its operations, which may write in any case."""
+    """What a script call does before its operations run. The operations themselves may write at every level.
+
+    The epoch is a stored text that identifies the namespace's data. See `lua/epoch.lua`.
+    """
 
     READ = enum.auto()  # Read the namespace's epoch.
     INITIALIZE = enum.auto()  # Also create the epoch if it is missing.
@@ -123,7 +126,11 @@ class ScriptExecutor:
             raise self.store_error(cause, node=node) from None
 
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
-        """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over."""
+        """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over.
+
+        If such a failure would otherwise be permanent, as with a denied permission, it becomes a `RejectionError`.
+        An instance retries that like an outage, but its health check can report the store as misconfigured.
+        """
         with invoked_as(self._invocation):
             translated = to_store_error(error, self._describe(node))
         if self._sharded and job is not None:
@@ -150,6 +157,7 @@ class ScriptExecutor:
         keys = self._namespace_keys + (self._index_keys if has_indexes else [])
         for operation in operations:
             keys += (operation.keys.first, operation.keys.second)
+        # If the epoch is missing, the script creates it from its time and this suffix. An empty suffix forbids that.
         epoch_suffix = "" if access is Access.READ else randomness.SYSTEM.token()
         batch = [operation.arguments for operation in operations]
         fields = (self._sharded, has_indexes, epoch_suffix, access is Access.WRITE, batch, self._ignores_memory_limit)

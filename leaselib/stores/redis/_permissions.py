@@ -16,7 +16,8 @@ from leaselib.stores.redis._keys import EPOCH, INDEX_NAMES, Keyspace
 from leaselib.stores.redis._transport.node import NodeConnection
 
 _HAVE_FALLBACKS = {"zlexcount", "zcount", "scard", "srem"}
-# SADD has no harmless form, except on a key that exists with another type.
+# SADD fails harmlessly on a key of another type, so it is tried on the namespace's `epoch`, which is a string.
+# If that key is missing, SADD is not tried, and counts as permitted.
 _TRY_SADD = "if redis.call('GET', KEYS[1]) then redis.call('SADD', KEYS[1], '') end"
 _TRY_IN_SCRIPT = "redis.call(unpack(ARGV))"
 
@@ -77,7 +78,7 @@ def _probes(config: RedisConfig, keyspace: Keyspace) -> dict[str, tuple[str | by
         "eval": ("return 0", 1, key),
         "time": (),
         "set": (key, "", "XX"),
-        "hset": (key, "", "", ""),  # The second field has no value.
+        "hset": (key, "", "", ""),  # The second field lacks a value, so the command fails without writing.
         "zadd": (key, "XX", 0, ""),
         **dict.fromkeys(("get", "hkeys", "smembers", "scard", "del"), (key,)),
         **dict.fromkeys(("hget", "hmget", "hdel", "zrem", "srem"), (key, "")),

@@ -1,7 +1,8 @@
 """Make room on a full server by deleting the jobs whose retention has ended.
 
-Housekeeping cannot do that, because its election is a write that a full server refuses. Instead, each refused batch
-examines one page of the expired jobs. Jobs with missing work go last, and each is named in a warning.
+Housekeeping cannot do that: choosing the instance for its scan takes a write, which a full server refuses. Instead, a
+process examines one page of the expired jobs after a refused batch. Jobs with missing work are deleted last, and each
+is named in a warning.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from leaselib.stores.redis._errors import is_full_server
 
 PAGE_SIZE = 250
 MAX_LOSSES = 100
-"""How many jobs with missing work one refusal deletes at most."""
+"""The most jobs that are deleted despite their missing work after one refused batch."""
 RETRY_INTERVAL_MS = 5_000
 """How long a process waits before it looks again, if it found nothing to delete."""
 RESTART_AFTER_MS = 60_000

@@ -57,6 +57,7 @@ class _Trial:
 
     def _store(self, slot_ms: int) -> None:
         job = self._job
+        # `sample` tests that nulls in arrays and non-ASCII text survive. `obsolete` tests that a null removes a key.
         metadata = {"version": "1", "handler": "trial", "since": slot_ms, "due": slot_ms, "sample": [None, "é", None]}
         creation = requests.UpdateJobMetadata(job, json.dumps({**metadata, "obsolete": 1}), '{"version": null}')
         _require(self._send(creation), "store a job")

@@ -24,9 +24,13 @@ from leaselib.stores.redis._indexes.entries import Entries, inspect_jobs, read_e
 from leaselib.stores.redis._indexes.suspects import Suspects
 
 JOBS_PER_CHECK = 1000
-"""How many jobs are reindexed at a time, so that a migration makes progress even if its request times out."""
+"""How many jobs are checked and repaired at a time.
 
-_MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}  # It stays listed, so that an operator can find it.
+The first search indexes all jobs that release 0.1 wrote. With batches, it makes progress even if it times out.
+"""
+
+# The entries for a malformed job that has none. They keep the job in listings, so that an operator can find it.
+_MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}
 
 
 @dataclass(slots=True)
@@ -105,7 +109,7 @@ class EntryChecker:
         return [job for job in jobs if job not in self._findings.corrections.unavailable]
 
     def _needs_rewrite(self, job: str, stored: Entries) -> bool:
-        # A damaged job remains a suspect until it is rewritten, even if its entries match.
+        # A job in `damaged` is marked or unindexed, and stays a suspect until it is rewritten. So rewrite it anyway.
         return stored != self._findings.expected[job] or job in self._suspects.damaged
 
     def _note_jobs_on_failed_nodes(self, jobs: Sequence[str]) -> None:

@@ -1,8 +1,10 @@
 """Find the stored jobs that were indexed only through the other kind of URL.
 
-`redis://` and `redis+cluster://` share the jobs' keys, but each has its own indexes. The other scheme's indexes prove
-nothing by their existence: a reindex leaves them alone, because other instances may still depend on them. They only
-name the jobs to examine.
+`redis://` and `redis+cluster://` share the jobs' keys, but each has its own indexes. A stored job is *stranded* if it
+was written through the other scheme, so that this scheme's indexes lack it or would find it too late.
+
+The mere existence of the other scheme's indexes is no error. A reindex does not delete them, because other instances
+may still depend on them. So this check only takes job names from them, and then examines each job.
 """
 
 from __future__ import annotations
@@ -56,7 +58,8 @@ def _read_other_index(config: RedisConfig, executor: ScriptExecutor, offset: int
 
 
 def _only_stranded(executor: ScriptExecutor, jobs: Sequence[str], deadline: Deadline) -> list[str]:
-    # The entries are read first, so that a run in between can only make them look too early, which is harmless.
+    # Read the entries before the jobs. If a job runs between the two reads, its entry in `due` then looks too early.
+    # That is harmless, because only an entry that is too late makes a job stranded.
     stored = executor.run([executor.on_indexes("read_entries", job) for job in jobs], deadline)
     stranded = []
     for job, indexed, actual in zip(jobs, stored, inspect_jobs(executor, jobs, deadline), strict=True):
@@ -69,7 +72,7 @@ def _only_stranded(executor: ScriptExecutor, jobs: Sequence[str], deadline: Dead
 
 
 def _is_stranded(indexed: Entries, actual: Entries) -> bool:
-    """Return whether a stored job is unlisted or would be found too late. Jobs in code do not depend on the indexes."""
+    """Return whether the indexes lack a stored job or would find it too late. Jobs in code do not depend on them."""
     is_stored_job = "all" in actual and "code" not in actual
     is_found_late = indexed.get("due", MAX_TIME_MS) > actual.get("due", MAX_TIME_MS)
     return is_stored_job and ("all" not in indexed or is_found_late)

@@ -7,7 +7,7 @@
 
 | case | further jobs to check | method |
 | --- | --- | --- |
-| an index of runs | all in that index | `_answer_from_runs` |
+| `running` or `abandoned` | all in that index | `_answer_from_runs` |
 | another index, on a single server | none | `_answer_from_page` |
 | another index, on a sharded store | those on the page | `_answer_from_checked_page` |
 | the user may not read the index | all in the store | `_answer_without_indexes` |
@@ -120,7 +120,7 @@ class IndexSearch:
         return self._answer_from_page(request, page)
 
     def _answer_from_runs(self, request: FindJobs, result: Result | StoreError) -> FoundJobs:
-        """Check every job in the index, because runs end and leases are renewed without an index update."""
+        """Check every job in the index. Heartbeats do not update it, and on a sharded store neither do finishes."""
         if isinstance(result, StoreError):
             raise result
         self._checker.check_and_repair(result.value)
@@ -134,9 +134,10 @@ class IndexSearch:
     def _answer_without_indexes(self, request: FindJobs, error: StoreError) -> FoundJobs | StoreError:
         """Inspect every job for a user who may list jobs but lacks ZRANGEBYSCORE. Otherwise, return the error.
 
-        This keeps commands such as `status` working for a read-only user. `due` has no fallback: it needs ZRANGEBYLEX,
-        which an older ACL lacks, and the error says how to grant it. Only instances read `abandoned`, and they need
-        ZRANGEBYSCORE in any case.
+        This keeps commands such as `status` working for a read-only user. Two indexes have no such fallback:
+
+        - `due` needs ZRANGEBYLEX, which an ACL for an earlier leaselib lacks. The error says how to grant it.
+        - Only instances read `abandoned`, and they need ZRANGEBYSCORE in any case.
         """
         if not is_permission_error(error) or request.index_name in ("due", "abandoned"):
             return error

@@ -47,7 +47,7 @@ class Reindexer:
             first_error = first_error or next(iter(errors), None)
             progress(done)
         for names in self._scan_indexed_jobs():
-            # A malformed job has a key, so the first loop has already counted its error.
+            # Ignore the returned errors. A malformed job has a key, so the first loop has already counted it.
             self._reindex(self._only_deleted(names))
             progress(done)
         for operations in chain(self._job_index_prunings(), self._lease_index_prunings()):
@@ -72,7 +72,7 @@ class Reindexer:
         return list(slot_by_node.values())
 
     def _scan_indexed_jobs(self) -> Iterator[list[str]]:
-        """Yield the names in the hash of entries and in the job set."""
+        """Yield the jobs that have stored index entries, and then the members of the job set (see `_keys`)."""
         for fields in self._scan_names(b"HSCAN", self._index_keys["entries"]):
             yield list({_job_of_field(field) for field in fields})
         yield from self._scan([b"SSCAN", self._job_set], self._index_slot)
@@ -114,6 +114,7 @@ class Reindexer:
                 return
 
     def _only_deleted(self, jobs: list[str]) -> list[str]:
+        """Return the jobs whose hash is gone. Every job's hash has the field `version`, for its layout version."""
         keys = map(self._keyspace.for_job, jobs)
         versions = self._send([Command([b"HGET", pair.first, b"version"], pair.hash_slot) for pair in keys])
         return [job for job, version in zip(jobs, versions, strict=True) if version is None]

@@ -1,16 +1,21 @@
 """Find the jobs whose index entries may be missing or outdated.
 
-Each source of suspects covers one of the ways in which that happens:
+On a sharded store, a job and its entries are written separately, so `upkeep` leaves hints for readers. A *mark* asks
+them to check one job. The index `watched` has the jobs that a claim or a finish may change before any mark is set.
+
+These *suspects* come from three places, called `source` below:
 
 | source | reveals |
 | --- | --- |
-| `unindexed` | the jobs that release 0.1 left behind. Indexing them is the store's only migration. |
-| `marks` | announced and reported changes on a sharded store |
-| a window of `watched` | claims and finishes on a sharded store that have not been reported |
+| `unindexed` | the jobs that release 0.1 wrote without entries. Indexing them is the store's only migration. |
+| `marks` | the jobs of a sharded store that are being written, or have been changed |
+| `watched` | the claims and finishes on a sharded store whose jobs have not been marked |
 
-`upkeep` explains marks and `watched`. A mark is the text "<token> <job>". One that announces a write has the
-writer's token, and must stay until the writer removes it or it expires. One that reports a finished change has an empty
-token, and may be removed as soon as the job has been indexed again.
+A search reads only a *window* of `marks` and of `watched`, and the next search continues after that window.
+
+A mark is the text "<token> <job>". A mark that announces a write has the writer's token, and must stay until the writer
+removes it or it expires. A mark for a finished change has an empty token, and may be removed as soon as the job has
+been indexed again.
 """
 
 from __future__ import annotations
@@ -28,7 +33,7 @@ WINDOW_SIZES = {"watched": 200, "marks": 1000}
 """How many members of each source one read inspects. The next read continues after them."""
 
 _CHANGED_BY_RUNS = {"running", "abandoned", "failed", "expires"}
-"""A search of these indexes also inspects `watched`, because an unreported claim or finish may have changed them."""
+"""A search of these indexes also inspects `watched`, because a claim or finish may have changed them without a mark."""
 
 
 @dataclass(slots=True)
@@ -54,11 +59,11 @@ class Suspects:
     Attributes:
         operations: The operations whose results `collect` needs, by source.
         jobs: The suspects.
-        damaged: The suspects that must be indexed again even if their stored entries are correct, because only
-            that removes their mark or completes their migration. Otherwise they would remain suspects.
+        damaged: The suspects that have a removable mark or are unindexed. They must be indexed again even if their
+            stored entries are correct, because otherwise they would remain suspects.
         unindexed: The suspects that the migration has to index.
-        expired_tokens: For each job, the tokens of its marks that may be removed, because they have expired or
-            announce no write.
+        expired_tokens: For each job, the tokens of the marks that may be removed. These are the marks that have
+            expired, and the mark with an empty token, which announces no write.
     """
 
     def __init__(self, executor: ScriptExecutor, cursors: Cursors, index_names: Collection[IndexName]) -> None:

@@ -1,13 +1,13 @@
 """Keep the indexes of a sharded store complete, although a script cannot write them together with a job.
 
-Before a job changes, the indexes already contain something that makes readers inspect it. A client can therefore die
-at any point:
+All indexes share one hash slot, and so one *index node*, but a job can be on any node. A client may die between its
+writes to the two. So before a job changes, one of two sorted sets on the index node already tells readers to check it:
 
-- A metadata update first *announces* itself with a mark, which readers leave in place until it expires. It is refused
-  if that fails, or if too few replicas confirm the mark. Afterwards, the writer stores the job's new entries and
-  removes its mark.
-- A claim or a finish announces nothing, because a job is `watched` while it is due, requested or running. The changed
-  jobs are marked later, in bulk, so that readers need not find them among all watched jobs.
+- `marks` has a *mark* for each job that must be checked. A metadata update, purge or deletion first *announces* itself
+  with a mark, which readers do not remove until it expires. An update is refused if the mark cannot be written, or if
+  too few replicas confirm it. Afterwards, the writer stores the job's new index entries and removes its mark.
+- `watched` is the index of the jobs that are due, requested or running. A claim or a finish therefore announces
+  nothing. The changed jobs are marked later, in bulk, so that readers need not find them among all watched jobs.
 
 Writes to the indexes can arrive in any order. Each one replaces the job's random *stamp*, and entries are stored only
 if the stamp is still the one that was read before the job was inspected.
@@ -55,12 +55,15 @@ def brief_deadline(deadline: Deadline) -> Deadline:
 
 
 class ChangedJobs:
-    """The jobs that this process has changed and not marked yet. Safe to use from several threads."""
+    """The jobs that this process has changed and not marked yet. Safe to use from several threads.
+
+    Marking a job in code that has started a run also adds it to the *job set*, from which such jobs are listed.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._jobs: dict[str, bool] = {}  # Whether the job must also be added to the job set.
-        self._listed: set[str] = set()
+        self._listed: set[str] = set()  # The jobs known to be in the job set, or about to be added to it.
         self._mark_after_ns = 0
         self._retry_after_ns = 0
         self._failure: StoreError | None = None
@@ -75,7 +78,7 @@ class ChangedJobs:
         return self._failure if clock.SYSTEM.boot_ns() < self._retry_after_ns else None
 
     def add(self, job: str, *, is_started: bool = False) -> None:
-        """Remember a job. The start of a job that may be missing from the job set is marked without delay."""
+        """Remember a changed job. If it has started and may be missing from the job set, skip the delay of marking."""
         with self._lock:
             if not self._jobs:
                 self._mark_after_ns = clock.SYSTEM.boot_ns() + MARK_DELAY_NS
@@ -86,7 +89,7 @@ class ChangedJobs:
                 self._mark_after_ns = 0
 
     def set_listed(self, job: str, *, is_listed: bool) -> None:
-        """Record whether a job is in the job set. This overrides an earlier start."""
+        """Record whether a job is in the job set, so that a pending mark of an earlier start does not add it again."""
         with self._lock:
             if job in self._jobs:
                 self._jobs[job] = False  # Still mark it as changed, but do not add it to the job set for that start.
@@ -180,8 +183,8 @@ class IndexUpkeep:
 
     def _remember_change(self, request: AnyRequest, response: object) -> None:
         if isinstance(request, ClaimRequest) and isinstance(response, ClaimResponse):
-            # Other outcomes may have changed the job. A claim without a version is for a job in code, whose start
-            # also puts it in the job set.
+            # Any outcome but these three may have changed the job. A claim without a version is for a job in code,
+            # whose start also puts it in the job set.
             if response.outcome not in ("running", "finished", "early"):
                 self._changed.add(request.job, is_started=response.outcome == "won" and request.version is None)
         elif isinstance(request, _RUN_ENDINGS) and response is True:
@@ -234,7 +237,10 @@ def _jobs_to_announce(batch: Sequence[AnyRequest]) -> list[str]:
 
 
 def _refusal(request: AnyRequest, stamps: dict[str, str | StoreError]) -> StoreError | None:
-    """Return the error for an update that could not be announced. Deletions cannot make an index lose a job."""
+    """Return the error for an update that could not be announced.
+
+    A purge or deletion goes ahead anyway. It may leave outdated entries, but cannot make an index miss an existing job.
+    """
     if isinstance(request, requests.UpdateJobMetadata) and isinstance(cause := stamps[request.job], StoreError):
         message = f"Job {request.job!r} was not updated, because the job indexes cannot be written: {cause}"
         return StoreError(message, transient=cause.transient, job=request.job)

@@ -36,7 +36,7 @@ _NOTHING_TO_READ = (BlockingIOError, getattr(loaded_module("ssl"), "SSLWantReadE
 def _check_driver() -> None:
     """Raise ImportError if redis-py lacks something without which `NodeConnection` cannot work."""
     connection = redis.Connection()  # type: ignore[no-untyped-call]
-    # redis-py has no public way to limit both sends and reads on an open connection, so `_sock` is among them.
+    # The private `_sock` is needed because redis-py has no public way to limit both sends and reads once connected.
     for name in ("_sock", "connect", "disconnect", "pack_command", "send_packed_command", "read_response"):
         if not hasattr(connection, name):
             raise ImportError(f"its connections have no attribute {name!r}")
@@ -46,7 +46,8 @@ def _check_driver() -> None:
         raise ImportError(f"'send_packed_command' has other parameters: {error}") from error
 
 
-# The first connection object makes redis-py import more modules. A fork must not find a background thread doing that.
+# Run the check at import time, because the first connection object makes redis-py import more modules. If a background
+# thread did that later, a fork could copy an unfinished import.
 _check_driver()
 
 
@@ -91,7 +92,7 @@ class NodeConnection:
                 raise redis.ConnectionError("the connection was lost while in use") from error
             raise
         self._has_replied = True
-        note_reply(waiting_since_ns)
+        note_reply(waiting_since_ns)  # Inside a `Patience` block, each reply extends the deadline.
         return reply
 
     def call(self, *arguments: str | bytes | int, deadline: Deadline) -> Any:
@@ -177,7 +178,7 @@ class Connector:
     def _open(self, address: Address, options: Mapping[str, Any], deadline: Deadline) -> NodeConnection:
         # The driver's own health check would reconnect without a deadline.
         arguments = {**options, "protocol": 2, "retry": Retry(NoBackoff(), 0), "health_check_interval": 0}
-        arguments.pop("socket_keepalive", None)
+        arguments.pop("socket_keepalive", None)  # `sockets` applies this option itself.
         driver_class: Any
         if self._config.mode is Mode.UNIX:
             driver_class = redis.UnixDomainSocketConnection
@@ -207,7 +208,8 @@ def _accepts_open_socket() -> bool:
 
 def _handshake(driver: Any, options: Mapping[str, Any], deadline: Deadline) -> None:
     """Let the driver set up TLS, authenticate and select the database."""
-    step_s = deadline.left() if deadline.is_patient else deadline.left() / 2  # The command needs time too.
+    # Keep half of the time for the command that follows. A patient deadline needs no reserve: replies extend it.
+    step_s = deadline.left() if deadline.is_patient else deadline.left() / 2
     driver.socket_timeout = min(step_s, options.get("socket_timeout", math.inf))
     driver.socket_connect_timeout = connect_timeout_s(options, deadline)
     # Skip CLIENT SETINFO, which costs round trips and needs another permission.

@@ -17,11 +17,11 @@ from leaselib.stores.redis._transport.node import NodeConnection
 from leaselib.stores.redis._transport.topology import Node, Topology, announced_address
 
 MAX_SENDS = 5
-"""How often a command is sent at most. It is resent only if the server replied that it did not execute it."""
+"""How many times a command is sent at most. It is resent only if the server replied that it did not execute it."""
 MIGRATION_WAIT_S = 3.0
 """How long commands are retried while their hash slot is migrating, but at most half of their time."""
 SHARED_MIGRATION_WAIT_S = 0.2
-"""The same limit while the replies to other commands are waiting."""
+"""Replaces `MIGRATION_WAIT_S` if other commands were sent along, because the retries delay their results too."""
 _FIRST_RETRY_DELAY_S = 0.005
 _MAX_RETRY_DELAY_S = 0.2
 
@@ -149,7 +149,7 @@ class Router:
             return False
         moved = isinstance(reply, MovedError)
         if moved:
-            self.topology.report_failure(command.node)
+            self.topology.report_failure(command.node)  # The slot map is outdated. This makes the topology reload it.
         command.asking = not moved
         command.node = announced_address(reply.host, reply.port, command.node)
         return True

@@ -20,7 +20,10 @@ from leaselib.stores.redis._transport.node import Connector, NodeConnection
 
 HASH_SLOTS = 16384
 PRIMARY_CHECK_INTERVAL_NS = 100_000_000
-"""How long a sentinel's reply is trusted. After a failover, the old primary accepts writes for about 10 seconds."""
+"""How long a sentinel's reply is trusted.
+
+After a failover, the old primary accepts writes for about 10 seconds, so only frequent checks reveal the change early.
+"""
 SENTINEL_RETRY_INTERVAL_NS = 2_000_000_000
 """How long the current primary is used without asking again when no sentinel replies."""
 
@@ -51,7 +54,10 @@ class Topology:
         return True
 
     def report_failure(self, node: Node) -> None:
-        """Move the server to the end of the discovery order. If it is cut off, it does not know the new primary."""
+        """Move an address to the end of the discovery order: the failed node's, or else the preferred one.
+
+        With Sentinel, that is the preferred sentinel. It may be cut off too, and then does not know the new primary.
+        """
         suspect = node or self._addresses[0]
         others = [address for address in self._addresses if address != suspect]
         self._addresses = (*others, suspect)

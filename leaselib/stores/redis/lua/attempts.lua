@@ -1,6 +1,7 @@
 -- Operations on a running attempt. Each returns 1 if it was accepted and 0 if it was refused.
 
--- Save a run that continues. Its job's entries need an update only if the lease now ends earlier.
+-- Save a run that continues. The index `abandoned` holds lease ends, and is updated only if the lease now ends earlier.
+-- A time that is too early does no harm there, because the client checks the job before it reports a dead run.
 local function save_running(runs_key, field, run, checkpoint, is_shortened, past)
   local text = encode(run)
   if is_shortened and not sharded then update_indexes(runs_key, load_job(runs_key), { [field] = text }) end
@@ -22,7 +23,7 @@ local function save_ended(runs_key, field, run, payload)
   unindex_run(runs_key, field)
 end
 
--- Do what `save_ended` does for a job's only unfinished run, if the metadata does not change.
+-- Do what `save_ended` does, in the common case: the job's only unfinished run succeeds, and the metadata is unchanged.
 -- Without this shortcut, a run of a job in code costs the server and the client 20 to 30% more CPU time.
 local function save_plain_success(runs_key, field, run, payload, checkpoint, has_inputs)
   index_plain_end(runs_key, has_inputs)
@@ -62,10 +63,11 @@ function operations.finish(runs_key, _, field, token, status, message, payload)
   end
   if not is_held(run) then return 0 end
   end_run(run, status, message)
-  -- A success changes the metadata only if it clears `failed`. A false match merely takes the general path.
+  -- A success changes the metadata only if it clears `failed`. Search the text for that key instead of decoding it.
+  -- A false match merely takes the slower path.
   local may_have_failed = string.find(metadata_text or '', '"failed"', 1, true)
   if status == 'success' and running == field and not may_have_failed then
-    local has_inputs = swept -- The field exists once any run of the job has had an input.
+    local has_inputs = swept -- The field exists once a run has had an input. The job may then be in `abandoned`.
     save_plain_success(runs_key, field, run, payload, checkpoint, has_inputs)
   else
     save_ended(runs_key, field, run, payload)

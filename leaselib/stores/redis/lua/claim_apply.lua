@@ -1,4 +1,4 @@
--- Claim, step 3 of 3: write the decision and build the response.
+-- Claim, step 3 of 3: write the decision of claim_decide.lua and build the response.
 
 -- Return the job's new `running` field. Runs that were not loaded go first, so the next claim sees them.
 local function join_running(snapshot, request, decision)
@@ -17,6 +17,7 @@ local function delete_run(runs_key, slots_key, field)
   call('ZREM', slots_key, field)
 end
 
+-- Update the job's indexes. An ordinary start of a job in code takes the faster path in index_shortcuts.lua.
 local function index_claim(runs_key, snapshot, request, decision)
   local job, fields = snapshot.job, decision.fields
   if snapshot.has_plain_entries and decision.is_new_run and #decision.interrupted == 0 and not request.run_input then
@@ -29,7 +30,8 @@ local function index_claim(runs_key, snapshot, request, decision)
   update_indexes(runs_key, job, fields)
 end
 
--- Additions precede deletions, because a full server only rejects a script that has not written yet.
+-- Write the decision. A full server must refuse the claim, but it stops refusing once a script has written anything.
+-- So the additions come before the deletions, which a full server accepts.
 local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   local job, fields = snapshot.job, decision.fields
   if not next(decision.writes) and not next(fields) then return end
@@ -40,6 +42,7 @@ local function apply_claim(runs_key, slots_key, snapshot, request, decision)
   end
   if not job.has_layout then fields.version = LAYOUT_VERSION end
   fields.running = join_running(snapshot, request, decision)
+  -- The field `swept` records that a run has had an input. Only its presence counts, not its value.
   if decision.is_new_run and request.run_input and not job.has_inputs then job.has_inputs, fields.swept = true, '0' end
 
   index_claim(runs_key, snapshot, request, decision)

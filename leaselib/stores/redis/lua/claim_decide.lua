@@ -1,8 +1,15 @@
--- Claim, step 2 of 3: decide. These functions send no commands. They update the snapshot's tables in place.
+-- Claim, step 2 of 3: decide, from the `request` and `snapshot` of claim_load.lua. claim_apply.lua writes the decision.
+-- These functions send no commands. They update the snapshot's tables in place.
+--
+-- This file mirrors leaselib._model.rules.claims, which explains the rules under the same function names.
+-- A stored time beyond `horizon` means that the server's clock was set back, so the checks ignore such times.
 
 local MAX_SAFE_INTEGER = 2 ^ 53
+-- The refusals that are recorded as a skipped slot, unless `must_wait` applies.
 local SKIP_OUTCOMES = { overlap = true, superseded = true, late = true, repeated = true, paused = true }
+-- The refusals that do not move the job's due time.
 local STILL_DUE_OUTCOMES = { early = true, late = true, gone = true, rescheduled = true }
+-- The refusals after which a one-off stays due and is not recorded as skipped.
 local WAITING_OUTCOMES = { overlap = true, paused = true, superseded = true, late = true }
 
 local function clamp_lease(run, field, writes)
@@ -40,7 +47,7 @@ end
 local function find_blocking_run(running, request)
   local live_run = (request.overlap == 'skip' or request.is_one_off) and find_live_run(running)
   if live_run or not (request.reason == 'manual' or request.is_one_off) then return live_run end
-  -- Its start would supersede a run that is waiting for a takeover.
+  -- A manual run or a one-off also waits for a dead run. Starting now would end that run before its takeover.
   return find_newest({ unpack(running, 1, math.min(#running, MAX_RUNNING)) }, is_dead)
 end
 
@@ -53,7 +60,7 @@ local function newer_run_started(snapshot, slot)
   return false
 end
 
--- Return whether a slot is on record as lost and has not become due again. Another instance must not run it.
+-- Return whether a slot is listed as lost and has not become due again. Another instance must not run such a slot.
 local function was_lost(metadata, slot)
   if not metadata.lost or (metadata.due and metadata.due <= slot) then return false end
   for _, entry in ipairs(metadata.lost) do
@@ -68,6 +75,7 @@ local function find_outdated(metadata, request)
   if request.version ~= metadata.version then return 'rescheduled' end
   if request.reason ~= 'manual' and was_lost(metadata, request.slot) then return 'rescheduled' end
   if request.request_key then
+    -- A run request stores its deadline, and then the slot of the run that has consumed it, if any.
     local deadline, slot = unpack(metadata[request.request_key] or {})
     if not deadline or slot ~= null or now > deadline then return 'gone' end
   end
@@ -84,6 +92,8 @@ local function blocked_by_operator(metadata, request)
     local covers_slot = paused_until == null or (request.is_one_off and now or request.slot) < paused_until
     if covers_slot and not resumed_in_future then return 'paused' end
   end
+  -- An override is a schedule that an operator has set. The claim must follow the override if there is one. If there is
+  -- none, the claim must not come from an earlier override, which `request.overridden` shows.
   local override, since = null, nil
   if metadata.schedule then
     override, since = unpack(metadata.schedule, 1, 2)
@@ -95,7 +105,8 @@ end
 
 -- Return whether a catch-up asks for a slot that was skipped as an overlap, and so was not missed.
 local function was_refused_as_overlap(metadata, request)
-  if request.reason ~= 'catch-up' or request.is_one_off then return false end -- A one-off would wait for ever.
+  -- A one-off is exempt. It stays due after an overlap, so this check would refuse it for ever.
+  if request.reason ~= 'catch-up' or request.is_one_off then return false end
   local skip = current_skip(metadata)
   return skip and skip.reason == 'overlap' and request.slot <= skip.slot
 end
@@ -119,6 +130,7 @@ local function decide_new_run(snapshot, request)
   if request.slot > horizon then return 'early' end
   local blocked = find_outdated(metadata, request) or blocked_by_operator(metadata, request)
   if blocked then return blocked end
+  -- With overlap 'allow', a newer run does not supersede a slot, so the refusal is named 'late' instead.
   if may_have_run(snapshot.ranges, request.slot) then return exclusive and 'superseded' or 'late' end
   if now - request.slot > request.max_late + LATE_TOLERANCE_MS then return 'late' end
   local blocking_run = find_blocking_run(snapshot.running, request)
@@ -152,7 +164,8 @@ local function decide_existing_run(snapshot, request)
     close_dead_run(run, 'max_attempts')
     return 'interrupted', run
   end
-  -- This may be a delayed copy of the claim that started an earlier attempt. A token must not win twice.
+  -- A claim without `takeover_of` may be a delayed copy of the one that started an earlier attempt, and a token must
+  -- not win twice. A genuine claimant becomes a backup, and claims again with `takeover_of`.
   if request.takeover_of == null and run.attempt > 1 then return 'running', run end
   local live_run = request.overlap == 'skip' and find_live_run(snapshot.running)
   if live_run then return 'overlap', live_run end
@@ -179,7 +192,7 @@ local function start_attempt(snapshot, request)
   }
   local previous = snapshot.run
   if previous then
-    -- The client never sees the values that are overwritten, so they are validated here.
+    -- The client reports malformed runs when it reads them. It never sees these two old values, so check them here.
     if math.min(previous.fence, previous.lease) < 0 or math.max(previous.fence, previous.lease) > MAX_SAFE_INTEGER then
       error('the fence or lease of slot ' .. request.field .. ' is out of range', 0)
     end
@@ -197,6 +210,7 @@ local function record_start(snapshot, request, fields)
   for _, field in ipairs(snapshot.trimmable) do
     local slot = tonumber(field)
     record_trimmed(snapshot.ranges, slot)
+    -- `trimmed_ranges` extends the last range to the watermark, so such an extension need not be stored in `ran`.
     local only_raises_watermark = watermark and watermark < slot and slot <= watermark + MIN_GAP_MS
     if not only_raises_watermark then metadata.ran = snapshot.ranges end
     fields.floor = snapshot.ranges[#snapshot.ranges]
@@ -218,7 +232,7 @@ local function record_start(snapshot, request, fields)
 end
 
 -- Record a skipped slot, unless the job has never run. Return true if the metadata changed.
--- The latest reason for a slot replaces an earlier one. 'overlap' is final, because it rules out a catch-up.
+-- The latest reason for a slot replaces an earlier one, except 'overlap', which `was_refused_as_overlap` must find.
 local function record_skip(snapshot, request, outcome)
   if snapshot.job.fence == 0 or request.reason == 'manual' then return end
   local skip = current_skip(snapshot.metadata)
@@ -234,7 +248,11 @@ local function record_skip(snapshot, request, outcome)
   return true
 end
 
--- Return whether a refused slot stays due and is not recorded as skipped.
+-- Return whether a refused slot stays due and is not recorded as skipped. The instance then decides what becomes of it.
+-- There are two cases:
+--   * The slot came due before the blocking run renewed its expired lease, so it is not an ordinary overlap.
+--     `note_lapse` has set `run.started` to the time of that renewal.
+--   * The slot is a one-off, so no later slot would do its work.
 local function must_wait(outcome, run, request)
   local has_lapsed = outcome == 'overlap' and run and run.lapsed and run.started <= horizon
   if has_lapsed and run.slot < request.slot and request.slot <= run.started then return true end
@@ -265,7 +283,8 @@ local function find_superseded(running, started, request)
       if started and supersedes(started, run, request) then superseded[#superseded + 1] = run end
     end
   end
-  -- Without this, a backlog of dead runs would block a job with overlap 'skip' forever.
+  -- Runs beyond MAX_RUNNING count as live, and would block a job with overlap 'skip' for ever. So even a refused claim
+  -- ends all the dead runs that it has inspected.
   if #running > MAX_RUNNING and #superseded == 0 then return dead end
   return superseded
 end
@@ -282,7 +301,7 @@ local function decide_claim(snapshot, request)
     started = start_attempt(snapshot, request)
     run = started
     fields.fence = started.fence
-    fields.indexed = started.fence -- prelude.lua describes the stored fields.
+    fields.indexed = started.fence -- Record that the job is indexed at this attempt. See prelude.lua.
     if snapshot.run then
       fields[request.field .. ':past'] = append_past_attempt(snapshot.past, snapshot.run)
     else
@@ -312,7 +331,8 @@ local function decide_claim(snapshot, request)
   end
   if metadata_changed then fields.notes = encode(snapshot.metadata) end
 
-  -- Shards lose data independently, so each job has its own epoch. A deleted stored job must not leave one behind.
+  -- Shards lose data independently, so each job has its own epoch (see epoch.lua). A claim for a deleted stored job
+  -- writes no epoch, because that would create the job's hash again.
   local is_deleted = request.version and not snapshot.job.exists
   if sharded and not snapshot.job.epoch and not is_deleted then fields.epoch = now .. '-' .. epoch_suffix end
   return {

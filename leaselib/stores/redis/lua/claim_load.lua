@@ -1,6 +1,7 @@
--- Claim, step 1 of 3: read a snapshot of the job.
+-- Claim, step 1 of 3: read a snapshot of the job, from which claim_decide.lua decides.
 
 -- Name the values of a claim. They are sent as an array, which is faster to parse than an object.
+-- `ClaimRequest` in leaselib._model.records documents the values, and `_claim_values` in _codec.py has the same order.
 local function parse_claim(values)
   return {
     field = values[1],
@@ -23,7 +24,7 @@ local function parse_claim(values)
     version = optional(values[17]),
     request_key = values[18] ~= null and REQUEST_KEY_PREFIX .. values[18],
     run_input = optional(values[19]),
-    is_one_off = values[17] ~= null and values[15] and values[16] == null,
+    is_one_off = values[17] ~= null and values[15] and values[16] == null, -- The last slot of a stored job.
   }
 end
 
@@ -37,7 +38,8 @@ local function load_running(runs_key, fields)
   return runs
 end
 
--- Return how many of the oldest ended runs are candidates for trimming.
+-- Return how many of the oldest ended runs are candidates for trimming. The `kept` failures are among the candidates
+-- but are not trimmed. They must not fill the batch, or trimming would stop.
 local function trim_limit(request, job, running_count, kept)
   return math.min(TRIM_BATCH + #kept, job.count - running_count - request.history_size)
 end
@@ -48,7 +50,8 @@ local function is_original_success(runs_key, field)
   return text and not is_rerun and string.find(text, '"status":"success"', 1, true)
 end
 
--- Return the highest slot whose run succeeded and is not a rerun. It is usually the newest one.
+-- Return the highest slot whose run succeeded and is not a rerun. That is usually the newest slot, so the search reads
+-- pages of 1, 2, 4, ... slots.
 local function find_last_success(runs_key, slots_key)
   local offset = 0
   repeat
@@ -60,8 +63,8 @@ local function find_last_success(runs_key, slots_key)
   until #fields == 0
 end
 
--- Return the oldest ended slots beyond the history size that no late claim can ask for.
--- The kept failures and the last success are left out.
+-- Return the oldest ended slots beyond the history size that no late claim can ask for. The most recent failures and
+-- the last success are omitted, so that they stay in the history.
 local function load_trimmable(runs_key, slots_key, snapshot, request)
   local trimmable = {}
   local running_count = #snapshot.running_fields
@@ -90,7 +93,8 @@ local function load_claim(runs_key, slots_key, request)
   local snapshot = {
     job = job,
     metadata = job.metadata,
-    has_plain_entries = has_plain_entries(job), -- Evaluated here, because the decision modifies the metadata.
+    -- Whether index_shortcuts.lua applies. This is evaluated here, because the decision modifies the metadata.
+    has_plain_entries = has_plain_entries(job),
     ranges = trimmed_ranges(job.metadata, job.watermark),
     run = run, -- The claimed run, if it exists.
     running_fields = running_fields, -- The job's other running runs.

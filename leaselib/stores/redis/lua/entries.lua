@@ -1,12 +1,13 @@
--- The namespace's metadata table. Each kind of entry is a hash from name to JSON [time, text].
+-- The entry table. Each kind of entry, such as presence reports or alerts, is a hash from name to JSON [time, text].
 --
--- The audit log has no size limit for recent entries, so it has a second key: a sorted set of its names by time.
--- Its cost per action therefore does not depend on the number of actions before it. The other kinds declare their
--- hash twice.
+-- The audit log keeps all recent entries, so it can be large. It therefore has a second key, a sorted set of its names
+-- by time, so that adding an entry need not read all the others. Every operation receives two keys, and for the other
+-- kinds both are the hash.
 
 -- This field holds the time of the last write, which makes polling an unchanged hash cheap.
 local LAST_WRITE_FIELD = ''
--- The time has this suffix while the sorted set is complete. Release 0.2 does not know the set, and writes no suffix.
+-- That time has this suffix while the sorted set is complete. The suffix does not change the number. Release 0.2 does
+-- not update the set and writes no suffix, so a missing suffix shows that the set must be rebuilt.
 local SORTED_SUFFIX = '.0'
 
 local function is_sorted(last_write)
@@ -65,7 +66,8 @@ local function trim_entries(key, times_key, names, keep)
   end
 end
 
--- Trim by time alone. Read entries only if several of the same time compete for the last place.
+-- Do what `trim_entries` does, but from the times in the sorted set. `last_place` is the time of the oldest of the
+-- `keep` newest entries. `trim_entries` reads entries only if a tie at that time leaves more than `keep` of them.
 local function trim_sorted_entries(key, times_key, keep)
   local last_place = call('ZREVRANGEBYSCORE', times_key, '+inf', '-inf', 'WITHSCORES', 'LIMIT', keep - 1, 1)[2]
   if not last_place then return end

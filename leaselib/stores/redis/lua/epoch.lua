@@ -1,9 +1,10 @@
--- The namespace's epoch. A new epoch shows clients that the server lost its data.
+-- The namespace's *epoch* identifies its data: "<creation time>-<random suffix>". If the server loses its data, the
+-- epoch is created anew, and clients notice that it has changed.
 
--- Return the epoch. Create it if it is missing and the client supplied a suffix.
+-- Return the epoch. Create it if it is missing, unless the client supplied no random suffix because it only reads.
 --
--- A batch that requires a writable server always attempts the SET. A replica or a full server therefore
--- rejects the whole batch before anything is decided. If the epoch exists, nothing is replicated.
+-- A batch that requires a writable server always attempts the SET. A replica or a full server therefore rejects the
+-- whole batch before anything is decided. If the epoch exists, the SET changes nothing and is not sent to replicas.
 local function load_epoch(key)
   local epoch = call('GET', key)
   if epoch_suffix ~= '' and (require_writable or not epoch) then

@@ -1,10 +1,14 @@
--- The entries that a job has in the indexes, as a table from index name to time.
+-- Derive a job's *entries*: a table from the name of each index that contains the job to the job's time in that index.
 --
--- Besides the indexes of leaselib._model.rules.indexes, these serve the store itself:
---   abandoned  the earliest lease end of the unfinished runs with an input. Heartbeats may have extended it since.
---   listed     a copy of the job set, which reveals the members that predate the indexes
---   forgotten  sharded stores only: the time after which a job left the job set. It has no sorted set.
---   legacy     the jobs that release 0.1 wrote last. Only release 0.2 adds entries; indexing a job removes its entry.
+-- leaselib._model.rules.indexes describes the indexes of all stores. These are different or additional on Redis:
+--   abandoned  the earliest lease end of the unfinished runs with an input, such as those of stored jobs. Heartbeats
+--              may have extended the lease since, so a job whose time has passed is only a candidate for a takeover.
+--   listed     a copy of the job set (see prelude.lua). Release 0.1 wrote the set but no index, so a difference
+--              between the two reveals the jobs that are not indexed.
+--   forgotten  sharded stores only: when a job became `forgettable`, for which it was dropped from the job set.
+--              `list_jobs` needs this time if the clock is set back. It has no sorted set.
+--   legacy     the jobs whose last writer was release 0.1, as found by release 0.2. Later releases add no entries, and
+--              remove a job's entry when they index the job.
 --   watched    sharded stores only: the time from which a claim or a finish may change the job
 
 -- Return the due time, postponed to the end of the last pause, or nil if nothing is going to start.
@@ -26,10 +30,12 @@ local function listed_job_times(metadata)
   if metadata.failed ~= nil then times.failed = 0 end
   times.lost = metadata.lost_at
   local pause = metadata.paused
+  -- A pause is [until, since, ...]. Equal times stand for a resume.
   if pause and pause[1] ~= pause[2] then times.paused = pause[1] == null and MAX_TIME_MS or pause[1] end
   local start = earliest_start(metadata)
   if start and metadata.handler then
-    times.due = tonumber(tostring(start)) -- Rounded as in JSON, so that the stored entries reproduce the member.
+    -- JSON rounds a time to 14 digits. Round it here too, so that the member of `due` can be found from stored entries.
+    times.due = tonumber(tostring(start))
     times.handler = metadata.handler
   end
   times.overdue = overdue_time(metadata)
@@ -62,7 +68,8 @@ local function job_entries(runs_key, job, unsaved)
   if not job.exists then return {} end
   local entries = index_times(job.metadata)
   run_index_times(entries, runs_key, job, unsaved)
-  -- A sharded listing cannot check its jobs, so the job set itself must omit the forgotten ones.
+  -- A listing omits the jobs that `is_listed` rejects. A sharded store's listing does not read the jobs, because it
+  -- must not wait for every shard. So on a sharded store, the job set itself omits those jobs.
   if entries.code and (not sharded or is_listed(job)) then
     entries.listed = 0
   elseif entries.code then
@@ -70,6 +77,7 @@ local function job_entries(runs_key, job, unsaved)
   end
   if sharded then
     local start = earliest_start(job.metadata)
+    -- The time in `running` and `requested` is 0, so such a job is watched from now on.
     entries.watched = entries.running or entries.requested or (start and start - EARLY_MS)
   end
   for name, time in pairs(entries) do

@@ -2,7 +2,7 @@
 --
 -- `marks` is a sorted set of "<token> <job>" for the jobs whose entries may be outdated, scored by the time after which
 -- a reader may remove the mark. The token is empty unless the mark announces a write.
--- A job's stamp is a random text that is replaced with its entries, so that a client can detect another's write.
+-- A job's *stamp* is a random text that changes with each write of its entries, so a client can detect another's write.
 
 -- Mark a job that has changed. The new stamp rejects entries that were computed before the change.
 local function mark_changed(name, stamp)
@@ -12,6 +12,7 @@ local function mark_changed(name, stamp)
   save_indexed(name, entries)
 end
 
+-- `is_started` means that a job in code has started a run. The job may be new, so it is added to the job set.
 function operations.mark_changed(_, _, name, stamp, is_started)
   mark_changed(name, stamp)
   if is_started then call('SADD', job_set_key, name) end

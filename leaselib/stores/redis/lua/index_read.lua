@@ -4,7 +4,7 @@
 -- index returns { rows, count }. The rows are the page given by offset and limit, as { job, time, job, time, ... }. The
 -- count covers all selected jobs. It may stop at count_limit, and is 0 if that limit is 0.
 --
--- Older ACLs grant no command that counts, so each count falls back to listing the members.
+-- An ACL that was written for an earlier leaselib denies ZCOUNT and ZLEXCOUNT, so each count falls back to a listing.
 
 local HAS_NO_TIMES = { all = true, code = true, failed = true, requested = true, running = true }
 
@@ -86,13 +86,13 @@ function operations.read_index(_, _, index, handler, min_ms, min_name, max_ms, o
   if index == 'due' then return encode(read_due(handler, query)) end
   local starts_at_name = min_name ~= '' and min_ms == 0 and max_ms >= 0
   if HAS_NO_TIMES[index] and starts_at_name then
-    local found = try(read_by_name, index_keys[index], query)  -- Older ACLs refuse this.
+    local found = try(read_by_name, index_keys[index], query) -- An earlier leaselib's ACL denies ZRANGEBYLEX.
     if found then return encode(found) end
   end
   return encode(read_by_time(index_keys[index], query))
 end
 
--- Return the members of an index whose time has come. A limit of -1 means all.
+-- Return the members of an index whose time is not after now, which includes all with time 0. A limit of -1 means all.
 function operations.read_members(_, _, index, offset, limit)
   return encode(members(index, now, offset, limit))
 end
@@ -110,7 +110,7 @@ function operations.read_entries(_, _, name)
   return encode(load_indexed(name))
 end
 
--- Return the members of the job set, followed by the stored jobs.
+-- Return the jobs in code, which are the members of the job set, followed by the stored jobs.
 function operations.list_jobs()
   local names = call('SMEMBERS', job_set_key)
   local in_job_set = to_set(names)
@@ -119,7 +119,8 @@ function operations.list_jobs()
     if not is_code[name] then
       names[#names + 1] = name
     elseif sharded and not in_job_set[name] then
-      -- A forgotten job is listed again if the clock is set back.
+      -- A sharded store drops a job from the job set once the job is `forgettable` (see metadata.lua). If the clock
+      -- has since been set back to before that time, list the job again.
       local forgotten_ms = load_indexed(name).forgotten
       if forgotten_ms and now <= forgotten_ms then names[#names + 1] = name end
     end

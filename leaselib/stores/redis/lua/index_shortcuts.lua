@@ -1,7 +1,8 @@
--- The index writes of an ordinary run, whose entries need not be read first.
+-- Faster index writes for an ordinary, or *plain*, run. They skip reading the job's index entries.
 
 -- Return whether a new run can change only the job's `running` and `overdue` entries. The job must be defined in code,
--- have no pause or removal on record and no run with an input, and must have been indexed at its last attempt.
+-- and have no pause or removal on record. It must have had no run with an input, because such runs affect `abandoned`.
+-- It must also have been indexed at its last attempt, which is not so if release 0.1 started that attempt.
 local function has_plain_entries(job)
   local metadata = job.metadata
   if sharded or job.indexed_fence ~= job.fence or job.has_inputs then return false end
@@ -28,6 +29,6 @@ local function index_plain_end(runs_key, has_inputs)
   if sharded then return end
   local name = job_name(runs_key)
   call('ZREM', index_keys.running, name)
-  if has_inputs then call('ZREM', index_keys.abandoned, name) end
+  if has_inputs then call('ZREM', index_keys.abandoned, name) end -- Only runs with an input put a job there.
   call('HDEL', index_keys.entries, 'running ' .. name, 'abandoned ' .. name)
 end

@@ -1,11 +1,12 @@
 -- Writing the indexes. Each is a sorted set of job names, scored by time.
 --
--- `due` is the exception. A script cannot declare the key of a handler that it has yet to read, so all handlers share
--- one set. Its scores are 0, and its members sort by handler, time and job.
+-- `due` is the exception. One set per handler is impossible: a script's keys are declared before it reads the job's
+-- handler. So all handlers share one set. Its scores are 0, and its members sort by handler, time and job.
 --
--- The hash `entries` holds each job's current entries, so that a write touches only the ones that change:
+-- The hash `entries` holds each job's current entries (see index_entries.lua), so that a write touches only the indexes
+-- that change:
 --   "<index> <job>"  the time in an index of HAS_OWN_FIELD. Runs change these entries without reading the others.
---                    `lost` is among them because release 0.3 stores it there.
+--                    `lost` has its own field too, for compatibility with release 0.3.
 --   "other <job>"    all other entries, as a JSON object
 
 local DUE_TIME_FORMAT = '%015.0f'
@@ -53,7 +54,7 @@ local function add_entry(index, name, entries)
     call('ZADD', index_keys.due, '0', due_prefix(entries.handler, entries.due) .. name)
     return
   end
-  if index == 'listed' then call('SADD', job_set_key, name) end
+  if index == 'listed' then call('SADD', job_set_key, name) end -- `listed` is a copy of the job set.
   call('ZADD', index_keys[index], format_integer(entries[index]), name)
 end
 
@@ -62,7 +63,7 @@ local function remove_entry(index, name, entries)
   if HAS_OWN_FIELD[index] then call('HDEL', index_keys.entries, index .. ' ' .. name) end
 end
 
--- Replace a job's entries. With `rewrite`, also restore those that should be there already.
+-- Replace a job's entries. With `rewrite`, also write the unchanged ones, in case a sorted set has lost them.
 local function write_entries(name, old, new, rewrite)
   local due_moved = old.due ~= new.due or old.handler ~= new.handler
   local changed = rewrite
@@ -85,7 +86,7 @@ local function write_entries(name, old, new, rewrite)
   end
   for _, index in ipairs(outdated) do remove_entry(index, name, old) end
   if not new.listed and (rewrite or old.listed) then
-    try(call, 'SREM', job_set_key, name) -- Older ACLs do not grant SREM.
+    try(call, 'SREM', job_set_key, name) -- An ACL for an early leaselib may deny SREM.
   end
 end
 

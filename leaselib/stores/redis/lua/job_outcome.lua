@@ -1,4 +1,4 @@
--- What runs and skipped slots leave in a job's metadata.
+-- Record the outcomes of runs and the due time in a job's metadata, as leaselib._model.rules.jobs does.
 
 -- Return the slot that a run repeats, or nil if it is not a rerun.
 local function rerun_of(runs_key, field)
@@ -6,7 +6,8 @@ local function rerun_of(runs_key, field)
   return tonumber(string.match(input, '^' .. RERUN_INPUT_PREFIX .. '(%-?%d+)') or '')
 end
 
--- Return whether a run is a rerun, and one of the kept failures belongs to a later slot than the one that it repeats.
+-- Return whether a run is a rerun, and the work of a later slot than the repeated one has failed. For example, if 02:00
+-- and 03:00 have failed, a successful rerun of 02:00 must not clear the job's `failed`.
 local function has_later_failure(runs_key, metadata, run)
   local original = rerun_of(runs_key, format_integer(run.slot))
   if not original then return false end
@@ -19,7 +20,7 @@ local function has_later_failure(runs_key, metadata, run)
   return false
 end
 
--- Record the outcome of a run that has just ended. Return whether the metadata changed. Only a success needs `runs_key`.
+-- Record the outcome of a run that just ended. Return whether the metadata changed. Only a success needs `runs_key`.
 local function record_end(metadata, run, runs_key)
   if run.status == 'success' then
     if metadata.failed == nil or has_later_failure(runs_key, metadata, run) then return false end
@@ -34,7 +35,7 @@ local function record_end(metadata, run, runs_key)
   return true
 end
 
--- Return the slots of the unsuccessful runs that are not trimmed.
+-- Return the slots of the most recent unsuccessful runs, which are exempt from trimming.
 local function kept_failures(request, metadata)
   local failures = metadata.failures
   if not failures then return {} end

@@ -1,4 +1,4 @@
--- A job's own record.
+-- Read a job's record, which consists of the fields of its hash that belong to no run.
 
 local function check_layout(version)
   if version and version ~= LAYOUT_VERSION then
@@ -32,7 +32,8 @@ local function load_job(runs_key, field)
   check_layout(version)
   local job = {
     has_layout = version,
-    exists = fence or metadata_text, -- On a shard, a ping or a refused claim creates the hash but not the job.
+    -- On a sharded store, `ping_shard` or a refused claim can write to the hash without creating the job.
+    exists = fence or metadata_text,
     fence = fence and assert(tonumber(fence), 'the fence is not a number') or 0,
     watermark = tonumber(watermark),
     count = tonumber(count or 0),
@@ -45,6 +46,7 @@ local function load_job(runs_key, field)
   return job, run_text
 end
 
+-- Return whether listings include the job. They omit a removed job, and one without runs that no late claim needs.
 local function is_listed(job)
   if job.metadata.removed then return false end
   return job.count > 0 or not forgettable(job.fence, job.watermark, job.metadata)

@@ -1,11 +1,13 @@
 -- Conditional updates of a job's metadata.
 
+-- Compare two values, which are scalars or flat arrays.
 local function is_equal(stored, expected)
   if type(stored) ~= 'table' or type(expected) ~= 'table' then return stored == expected end
   for i, item in pairs(stored) do
     if item ~= expected[i] then return false end
   end
-  return encode(stored) == encode(expected) -- Compare the lengths, which `#` cannot tell if null is nil.
+  -- Compare the lengths too. `#` is unreliable on servers that decode null as nil, so compare the encoded arrays.
+  return encode(stored) == encode(expected)
 end
 
 local function has_expected_values(metadata, expected, absent_keys)
@@ -26,6 +28,7 @@ function operations.update_metadata(runs_key, _, changes, expected, deleted_keys
   for key, value in pairs(decode(changes)) do job.metadata[key] = value end
   for _, key in ipairs(deleted_keys) do job.metadata[key] = nil end
   local fields = { version = LAYOUT_VERSION, notes = encode(job.metadata) }
+  -- This call indexes the job. Record that for a job in code that has never run, so that `has_plain_entries` can hold.
   if job.fence == 0 and not job.metadata.version then fields.indexed = '0' end
   job.exists = true
   update_indexes(runs_key, job, fields)

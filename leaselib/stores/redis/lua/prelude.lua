@@ -1,6 +1,12 @@
 -- The files in this directory are concatenated into one script, in the order listed in _script.py.
 -- The script executes a batch of independent operations. It implements the rules of leaselib._model.rules.
 --
+-- Terms
+--   epoch    A text that identifies the namespace's data, and changes if the server loses that data. See epoch.lua.
+--   fence    A number that increases with each attempt of a job. Handlers see it as `ctx.fence`.
+--   job set  The Redis set from which the jobs in code are listed. It is older than the job indexes.
+--   sharded  The store is a cluster, so one call can reach the keys of only one hash slot.
+--
 -- Input
 --   KEYS     Unless the store is sharded: the namespace's epoch and lease index.
 --            If the call can reach them: the job set and the keys of the job indexes.
@@ -22,8 +28,10 @@
 --                  count              the number of stored runs
 --                  running            the slots whose status is "running", separated by spaces
 --                  notes              the job's metadata, as a JSON object
---                  indexed            the last fence that was not issued by release 0.1, which has no indexes
---                  swept              present once a run has had an input
+--                  indexed            the fence at which the job was last indexed. It is behind `fence` if release
+--                                     0.1, which has no indexes, started the last attempt.
+--                  swept              present once a run has had an input, whatever the name suggests. Without it, the
+--                                     job cannot be in the index `abandoned`.
 --                  epoch              the job's own epoch (sharded stores only)
 --   <job>:slots  Sorted set of all stored slots. It keeps the cost of a claim independent of the history size.
 --
@@ -33,9 +41,10 @@
 --   * Some servers drop the null members of JSON objects, and their `null` may be nil. Treat a missing member as null,
 --     and give `unpack` the length of an array that can contain nulls.
 --   * Redis does not roll back, so an operation must read and validate before its first write.
---   * Times are whole milliseconds, which Lua formats exactly until the year 5138. Formatting is slow, so
---     slots arrive as strings. A variable named `field` holds a slot in that form.
+--   * Times are whole milliseconds. Lua's default format has 14 digits, so it rounds times after the year 5138.
+--     Formatting is slow, so slots arrive as strings. A variable named `field` holds a slot in that form.
 
+-- leaselib._model.rules.limits explains the numeric constants, and must have the same values.
 local LATE_TOLERANCE_MS = 10000
 local EARLY_MS = 1000
 local TRIM_MARGIN_MS = 60000
@@ -81,7 +90,7 @@ end
 if has_indexes then
   local n = next_key
   job_set_key = keys[n]
-  -- The order is that of `_keys.INDEX_NAMES`. A constructor allocates the table once, and a loop would five times.
+  -- The order is that of `_keys.INDEX_NAMES`. A constructor allocates the table once. A loop would resize it often.
   index_keys = {
     entries = keys[n + 1],
     all = keys[n + 2],

@@ -16,6 +16,7 @@ local function delete_runs_except(runs_key, slots_key, kept_fields)
   return slots
 end
 
+-- Return whether the script can use this metadata. Try the functions that depend on its types, with dummy arguments.
 local function is_readable_metadata(text)
   return try(function()
     local metadata = decode_metadata(text)
@@ -24,7 +25,7 @@ local function is_readable_metadata(text)
 end
 
 -- Delete the ended runs. With `force`, also delete running runs, malformed data and keys of the wrong type.
--- The slots join the trimmed ranges so that no late claim restarts them.
+-- The deleted slots join the ranges of trimming.lua, so that no late claim starts them again.
 -- Return the number of deleted runs.
 function operations.purge(runs_key, slots_key, force)
   local must_replace_key = force and not try(call, 'HDEL', runs_key, '') -- HDEL fails on a key of the wrong type.
@@ -47,15 +48,18 @@ function operations.purge(runs_key, slots_key, force)
   local ranges = trimmed_ranges(metadata, tonumber(watermark))
 
   local purged = delete_runs_except(runs_key, slots_key, kept_fields)
+  -- If this is the job's first deletion of runs, rule out all earlier slots too.
   if #ranges == 0 and #purged > 0 then ranges = { MIN_TIME_MS, purged[1] } end
   for _, slot in ipairs(purged) do record_trimmed(ranges, slot) end
 
   local unlisted = #kept_fields == 0 and forgettable(fence, ranges[#ranges], metadata)
-  -- Without `keep`, it is unknown how late a claim may arrive, so the watermark has to stay.
+  -- A job that nothing needs any more is deleted entirely. `metadata.keep` says how late a claim may arrive. Older
+  -- releases did not store it, and without it the job has to stay, so that its watermark refuses late claims.
   local is_deleted = unlisted and metadata.keep
   if is_deleted then
     call('DEL', runs_key, slots_key)
   elseif #purged > 0 or (force and version) then
+    -- `ran` stores the ranges. The failed runs have been deleted, so the job no longer counts as failed.
     if #purged > 0 then metadata.ran, metadata.failed, metadata.failures = ranges, nil, nil end
     write_hash(runs_key, {
       version = LAYOUT_VERSION,
@@ -75,7 +79,8 @@ local function has_expired(runs_key, job)
   local metadata = job.metadata
   if not metadata.expires or now < metadata.expires then return false end
   local unfinished = split_running(job.running)
-  if metadata.version then return #unfinished == 0 end -- Only a stored job has a version.
+  -- Only a stored job has a `metadata.version`. A late claim carries that version, and is refused after the deletion.
+  if metadata.version then return #unfinished == 0 end
   for _, field in ipairs(unfinished) do
     if is_live(load_run(runs_key, field)) then return false end
   end

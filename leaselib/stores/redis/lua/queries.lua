@@ -58,11 +58,12 @@ function operations.preview_claim(runs_key, _, field)
   if not text then return 'null' end
   check_layout(version)
   local due = metadata_text and find_number(metadata_text, '"due":')
-  if due and due <= tonumber(field) then return 'null' end
+  if due and due <= tonumber(field) then return 'null' end -- The claim might move the job's due time.
   if string.find(text, '"status":"success"', 1, true) then return '"finished"' end -- The usual case.
 
   local run = decode_run(text, field)
   if run.status ~= 'running' then return '"finished"' end
+  -- After the clock was set back, a lease can end more than one lease from now. A real claim would shorten it.
   local needs_clamping = run.lease_end > now + run.lease
   return is_live(run) and not needs_clamping and '"running"' or 'null'
 end
@@ -70,7 +71,7 @@ end
 -- The expired-lease scan, step 1. See _scan.py for the client's part.
 -- Return the number of indexed runs, and the entries whose lease ended at or after `since`.
 function operations.scan_index(index_key, _, since)
-  local total = #call('ZRANGEBYSCORE', index_key, '-inf', '+inf') -- Older ACLs grant no command that counts.
+  local total = #call('ZRANGEBYSCORE', index_key, '-inf', '+inf') -- An earlier leaselib's ACL denies ZCOUNT.
   return encode({ total, call('ZRANGEBYSCORE', index_key, since, now) })
 end
 

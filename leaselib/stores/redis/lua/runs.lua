@@ -42,11 +42,12 @@ local function append_past_attempt(past, run)
   return table.concat(lines, '\n', math.max(1, #lines - MAX_PAST_ATTEMPTS + 1))
 end
 
--- A *lapse* is a time in which a lease had expired, but nobody took the run over before its runner came back. The old
--- lease moves to `past` and `started` begins anew, or the run would seem to have held its lease throughout.
+-- Record a lapse if the lease has expired. Call this before the same attempt renews or releases its lease.
+-- Return the run's new `past` field, or nil if it is unchanged.
 --
--- Note a lapse if the lease of a held run has expired. Return the run's new `past` field, or nil if it is unchanged.
--- `lapsed` repeats what the last line of `past` shows, so that a claim need not read that field.
+-- The expired lease moves to `past`, and `started` becomes the current time. Otherwise the record would suggest that
+-- the run had held its lease throughout. An attempt adds only its first lapse to `past`. `run.lapsed` shows that the
+-- attempt has had one, so that a claim need not read `past` to find out.
 local function note_lapse(run, past)
   if is_live(run) then return nil end
   local new_past = not run.lapsed and append_past_attempt(past, run) or nil

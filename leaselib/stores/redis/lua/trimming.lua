@@ -1,9 +1,13 @@
--- The ranges of slots whose runs have been trimmed or purged.
+-- Remember which slots' runs were trimmed or purged, so that those slots never start again.
+--
+-- Usually the watermark suffices. But if the clock ran ahead and was set back, the watermark is in the future and would
+-- block the job. Ranges that contain all deleted slots then show which slots may still start.
 --
 -- `ranges` is a flat, sorted list of up to two inclusive ranges: { first, last } or { first, last, first, last }.
 -- Its last number is the watermark, the highest slot that was ever deleted. The metadata stores it as `ran`.
 
--- Return the trimmed ranges, extended to the watermark. Older versions only raise the watermark.
+-- Return the ranges, extended to the watermark. A trim can raise the watermark without storing the ranges, and older
+-- leaselib releases always do so.
 local function trimmed_ranges(metadata, watermark)
   local ranges = { unpack(metadata.ran or {}) }
   if not watermark then return ranges end
@@ -24,7 +28,8 @@ local function may_have_run(ranges, slot)
   return false
 end
 
--- Add a slot to the trimmed ranges, in place.
+-- Add a slot to the ranges, in place. A slot soon after the watermark extends the last range. Any other slot becomes a
+-- range of its own. If it lies inside a range, sorting splits that range into two that touch, which opens no gap.
 local function record_trimmed(ranges, slot)
   local watermark = ranges[#ranges]
   if watermark and watermark < slot and slot <= watermark + MIN_GAP_MS then
@@ -35,7 +40,8 @@ local function record_trimmed(ranges, slot)
   table.insert(ranges, slot)
   table.sort(ranges)
   if #ranges > 4 then
-    -- Only one gap is kept. A gap stays relevant after its end for as long as it is wide.
+    -- There are three ranges, so close the gap that expires first. A gap may come from a clock that jumped forward by
+    -- the gap's width. Until that much time has passed after the gap, a corrected clock would land inside it.
     local first_gap_expiry = ranges[3] + (ranges[3] - ranges[2])
     local second_gap_expiry = ranges[5] + (ranges[5] - ranges[4])
     local closed_gap = first_gap_expiry <= second_gap_expiry and 2 or 4
