@@ -32,14 +32,16 @@ def dashboard(
 
     The dashboard has no login. Restrict access to it in your application or reverse proxy.
 
-    Some forms need `authorize` to allow two actions: `run` and `rerun` for any Rerun, `purge` and `dismiss` for any
-    Dismiss, `run` and `reschedule` for Move to now, and `purge` and `delete` for Delete job. Stop the repair needs
-    `cancel`. A form for many jobs leaves out those that are denied.
+    `authorize` decides which actions a user may perform. Some buttons need two actions: every "Rerun" needs `run` and
+    `rerun`, every "Dismiss" needs `purge` and `dismiss`, "Move to now" needs `run` and `reschedule`, and "Delete job"
+    needs `purge` and `delete`. "Stop the repair" needs `cancel`. A form for many jobs omits the jobs that are denied.
 
-    Pages refresh once per second, even in a store outage, when each request can take 5 seconds. With more than 1,000
-    jobs, the first page does not check each one, and says "No problem found" instead of "All is well". The list of a
-    handler's finished jobs can be 10 seconds old, and examines up to 10,000 jobs. So does a search by name among its
-    waiting or failed jobs.
+    Pages refresh once per second, even in a store outage, when each request can take 5 seconds.
+
+    In a large store, some pages read only part of the jobs. With more than 1,000 jobs, the first page does not check
+    each one, and says "No problem found" instead of "All is well". The list of a handler's finished jobs examines up to
+    10,000 jobs, and can be 10 seconds old. Both limits also apply to a search by name among a handler's waiting or
+    failed jobs.
 
     Args:
         store: A store or its URL.

@@ -1,14 +1,16 @@
-"""The dashboard's caches.
+"""Caches that limit the load on the store, because every open page refreshes once a second.
 
 | cache | keeps | until |
 | --- | --- | --- |
 | `TimedCache` | one result about the whole store | it expires |
-| `JobPageCache` | one result for each of a few jobs | the job's fingerprint changes |
+| `FingerprintCache` | one result for each of a few keys, such as jobs or URLs | the key's fingerprint changes |
 | `SparklineCache` | the recent runs of many jobs, which are read together | the job's fingerprint changes |
 
-A *fingerprint* is a value that the caller has anyway, and that changes when the result does.
+A *fingerprint* is a value that the caller has anyway, and that changes when the result should be read again. Examples
+are a job's run counts, and the current time divided by a maximum age.
 
-They need no locks, because their content is replaced rather than modified. At worst, two threads run the same query.
+The caches need no locks, because their content is replaced rather than modified. At worst, two threads run the same
+query.
 """
 
 from __future__ import annotations
@@ -63,7 +65,7 @@ class TimedCache(Generic[T]):
         value = self._query()
         duration_ms = clock.SYSTEM.boot_ms() - started_ms
         ttl_ms = LARGE_RESULT_TTL_MS if self._is_large(value) else self._ttl_ms
-        # Use the faster of two queries, so that one stall does not freeze the page.
+        # Take the shorter of the last two durations. Otherwise one stall of 3 s would keep a result for a minute.
         faster_ms = 0 if previous is None else min(duration_ms, previous.query_duration_ms)
         if faster_ms >= SLOW_QUERY_MS:
             ttl_ms = max(ttl_ms, SLOW_QUERY_TTL_FACTOR * faster_ms)
@@ -71,22 +73,22 @@ class TimedCache(Generic[T]):
         return value
 
 
-class JobPageCache(Generic[T]):
-    """Keeps what was read for a few jobs' own pages until their fingerprints change."""
+class FingerprintCache(Generic[T]):
+    """Keeps one result for each of a few keys, until the key's fingerprint changes. A full cache is emptied."""
 
     def __init__(self) -> None:
         self._results: dict[str, tuple[object, T]] = {}
 
-    def __call__(self, job: str, fingerprint: object, query: Callable[[], T]) -> T:
+    def __call__(self, key: str, fingerprint: object, query: Callable[[], T]) -> T:
         results = self._results
-        if job in results:
-            known_fingerprint, value = results[job]
+        if key in results:
+            known_fingerprint, value = results[key]
             if known_fingerprint == fingerprint:
                 return value
         elif len(results) >= MAX_CACHED_JOB_PAGES:
             results = {}
         value = query()
-        self._results = results | {job: (fingerprint, value)}
+        self._results = results | {key: (fingerprint, value)}
         return value
 
 

@@ -3,7 +3,8 @@
 1. The browser's `Sec-Fetch-Site` or `Origin` header shows that the request came from this site.
 2. The form contains a token that was signed for the same user within the last day.
 
-Someone who can read the signing key from the store can forge tokens, but cannot pass the first check or `authorize`.
+Someone who can read the signing key from the store can forge tokens. But a request that they send through a victim's
+browser still fails the first check, and a request that they send directly must still pass `authorize`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Let one form act once, although a double click or a reload sends it again, possibly to another process.
+"""Carry out a form's action only once, even if a double click or a reload sends it again, possibly to another process.
 
-Each rendered form has a random ID. The request that is the first to store a marker for it carries out the action.
+Each rendered form has a random ID. Its submission is recorded as an entry in the store's entry table, and the HTTP
+request that creates this entry carries out the action.
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ MAX_MARKERS = 200
 
 
 class SubmissionMarker:
-    """The marker of one submitted form. A script that sends no form ID gets none, and acts each time."""
+    """The entry that records one form's submission. A script that sends no form ID gets no entry, and can repeat."""
 
     def __init__(self, store: Store, fields: Mapping[str, str]) -> None:
         self._store = store
         self._has_id = FORM_ID_FIELD in fields
-        # A user who goes back and changes a field means another action.
+        # The name depends on all fields, because a user who goes back and changes a field intends another action.
         self._name = short_digest(ascii(sorted(fields.items())))
 
     def claim(self) -> bool:
-        """Store the marker, and return whether this is the form's first submission."""
+        """Write the entry, and return whether this is the form's first submission."""
         if not self._has_id:
             return True
         marker = PutEntry(EntryKind.SUBMITTED_FORMS, self._name, "-", keep=MAX_MARKERS)
@@ -35,7 +36,10 @@ class SubmissionMarker:
         return not already_existed
 
     def release(self) -> None:
-        """Allow the form to be sent again, because it has changed nothing or is safe to repeat."""
+        """Delete the entry by writing an empty text, so that the form can be sent again.
+
+        Call this if the action has changed nothing, or is safe to repeat.
+        """
         if self._has_id:
-            with suppress(StoreError):  # The user must still learn what went wrong. A fresh page has a new form.
+            with suppress(StoreError):  # Do not hide the action's own error. A reloaded page has a new form ID.
                 self._store.send_request(PutEntry(EntryKind.SUBMITTED_FORMS, self._name, ""), DEFAULT_TIMEOUT_S)

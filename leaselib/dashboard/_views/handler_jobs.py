@@ -26,7 +26,7 @@ def handler_jobs_page(selection: HandlerSelection, found: HandlerJobList, now: d
         note(_explain_search(found, details=details)) if selection.search else None,
         pager(selection.page_number, None, selection.url, has_next=found.has_next),
     )
-    # A scan reads every job, so an open page must not repeat it.
+    # A search by argument (`scan`) reads jobs for up to several seconds, so its page does not refresh.
     return Page(title=title, tab="handlers", content=content, is_final=found.scan is not None)
 
 

@@ -1,4 +1,4 @@
-"""The first page's row for the stored jobs of one handler."""
+"""The home page's row that sums up the stored jobs of one handler."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from leaselib.dashboard._views.status import BADGES, MAX_NAMED, restart_advice
 
 
 def handler_row(handler: HandlerRow, now: datetime, forms: Forms, *, details: bool) -> Row:
-    """Render the same cells as for a job. A handler has no history of its own, so the last two are empty."""
-    name = element("a", element("bdi", handler.name), href=handler_url(_fullest_list(handler), handler.name))
+    """Render the same cells as for a job. A handler has no history of its own, so the last two cells are empty."""
+    name = element("a", element("bdi", handler.name), href=handler_url(_route_to_jobs(handler), handler.name))
     groups = [_group(handler.name, group, forms, details=details) for group in handler.groups]
     last_run = None if handler.last_start is None else relative_time(min(handler.last_start, now), now)
     cells = [
@@ -30,7 +30,7 @@ def handler_row(handler: HandlerRow, now: datetime, forms: Forms, *, details: bo
     return Row(HANDLER_PREFIX + handler.name, cells)
 
 
-def _fullest_list(handler: HandlerRow) -> str:
+def _route_to_jobs(handler: HandlerRow) -> str:
     """Return the route of a list that shows some of the handler's jobs. Each list links to the others."""
     if handler.waiting.value:
         return "upcoming"

@@ -38,7 +38,10 @@ def message_page(title: str, message: str, job: str | None = None) -> Page:
 
 
 def outage_page(cause: str) -> Page:
-    """Say that the store is unavailable. An open page keeps its content, and copies the text of `#outage`."""
+    """Say that the store is unavailable.
+
+    If a refresh returns this page, `static/live.js` keeps the old content, and shows the text of `#outage` as an error.
+    """
     text = element("span", f"The store is unavailable. {cause}", id="outage")
     message = element("p", text, " This page retries automatically.", class_="empty")
     return Page(title="Store unavailable", content=join(heading("Store unavailable"), message))

@@ -23,7 +23,11 @@ from leaselib.dashboard._views.layout import Page
 def preview_page(
     preview: SchedulePreview, period_warning: str | None, submission: Submission, now: datetime, forms: Forms
 ) -> Page:
-    """Render a change. Its form submits the previewed schedule, so that a time such as `2h` does not move again."""
+    """Render a change. Its form submits the previewed schedule, so that a time such as `2h` does not move again.
+
+    `period_warning` says that the change gives a period, such as today, two runs or none. There is no such warning if
+    either schedule is that of a one-off.
+    """
     is_reset = submission.schedule is None
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
     summary = [

@@ -7,7 +7,7 @@ from tests.support.dashboard import fetch
 
 
 def test_cache_of_job_pages_starts_again_when_it_is_full():
-    cache, query = _caches.JobPageCache(), mock.Mock()
+    cache, query = _caches.FingerprintCache(), mock.Mock()
     jobs = [f"job {number}" for number in range(_caches.MAX_CACHED_JOB_PAGES)]
     for job in jobs * 2:
         cache(job, "unchanged", query)
