@@ -1,4 +1,10 @@
-"""Drives the real core from an event loop, in place of the runtime's threads."""
+"""Drive the real core from an event loop, in place of the runtime's threads.
+
+The core's `Coordinator` makes an instance's scheduling decisions, but does no I/O. Its driver must send its batches of
+requests, and implement its `Effects`, such as starting a handler. A `Channel` is the request queue of one store
+connection, and there are two: `main` and `heartbeat`. A *turn* is an action on the event loop that sends the requests
+that are due on one channel.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +27,8 @@ class CoreDriver(Effects):
     Attributes:
         boot_offset_ms: How far this machine's boot clock is ahead of the loop's time.
         wall_offset_ms: The same for its wall clock.
+
+    The event loop reads `rank`, `dead` and `frozen_until_ms`. See `_loop.Process`.
     """
 
     rank = 0
@@ -102,7 +110,7 @@ class CoreDriver(Effects):
 
     @abstractmethod
     def _turn(self, channel: Channel) -> None:
-        """Send the batch that `_exchange` returns, and pass the responses to it in turn."""
+        """Get a batch from `_exchange` and send it. Pass the responses to the next call of `_exchange`."""
 
     def _later(self, delay_ms: int, action: Action) -> None:
         self._loop.at(self._loop.now_ms + delay_ms, self, action)

@@ -21,6 +21,7 @@ class VirtualExecutor(Executor):
 
     @property
     def calls_in_process(self) -> bool:
+        """True, so that `ctx.call` starts no subprocess, which would bypass the test's databases and mocks."""
         return True
 
     def should_stop(self) -> bool:

@@ -24,7 +24,10 @@ class LateWakeups:
         self._warned_about: set[str] = set()
 
     def note_sleep(self) -> None:
-        """Note that a handler begins to sleep. Only those that wake from now on can delay it."""
+        """Forget the last wakeup, because a handler begins to sleep.
+
+        If `_last_woken` is set when this handler wakes, another handler has slept and woken during its sleep.
+        """
         self._last_woken = None
 
     def note_wakeup(self, attempt: ActiveAttempt, late_ms: int) -> None:
@@ -32,7 +35,9 @@ class LateWakeups:
         blocker, self._last_woken = self._last_woken, attempt
         if blocker is None:
             return  # No other handler has slept meanwhile, so any delay is the test's own, as with `freeze()`.
-        if attempt.abort.hung:  # In production, an abort ends the sleep at once.
+        # A handler counts as hung if it keeps running too long after a timeout or a cancellation. In production, either
+        # would have ended this sleep at once, so the simulation has caused the hang.
+        if attempt.abort.hung:
             message = _explain(attempt, blocker, "so late that it wrongly counted as hung")
             _log.error("%s", message)
             self._record_error(ConfigurationError(message))

@@ -65,7 +65,7 @@ class EventLoop(VirtualClock):
         return True
 
     def thawed_ms(self, owner: Process) -> int:
-        """Return when to run an action that became due while its owner was frozen."""
+        """Return when to run an action that became due while its owner was frozen. A subclass may add a delay."""
         return owner.frozen_until_ms
 
     def thaw(self, owner: Process) -> None:

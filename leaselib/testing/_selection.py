@@ -27,7 +27,7 @@ class Selection:
 
     Attributes:
         omitted_handlers: The handlers whose jobs do not run. There are none if the test names only jobs in code,
-            because it may rely on the stored jobs that those put.
+            because these jobs may create stored jobs that the test expects to run.
     """
 
     def __init__(self, names: Collection[str], application: Application) -> None:
