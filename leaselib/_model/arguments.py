@@ -11,7 +11,7 @@ from leaselib.errors import ConfigurationError
 
 MAX_ARGUMENT_BYTES = 16 * 1024
 MAX_ARGUMENT_DEPTH = 50
-_MAX_INTEGER_BITS = 4096  # JSON has no such limit, but by default Python refuses to parse over 4,300 digits.
+_MAX_INTEGER_BITS = 4096  # About 1,200 digits, well below the 4,300 that Python parses by default.
 _COMPACT_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)
 
 

@@ -119,7 +119,7 @@ def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
         return False
     schedule = schedule_of(state)
     has_same_time = state.facts.is_stored and isinstance(schedule, At) and schedule.slot_ms == defined.slot_ms
-    # If release 1.0 deletes the job and calls `put_job` again, the running slot becomes due. That slot cannot start a
+    # If the job is deleted and release 1.0 puts it again, the running slot becomes due. That slot cannot start a
     # second run, so it does not prevent a try.
     return has_same_time and state.facts.due_ms in (None, run.slot_ms)
 

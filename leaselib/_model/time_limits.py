@@ -9,7 +9,7 @@ after 5 s. `_util.patience` implements that.
 | --- | --- | --- | --- |
 | an application's call or a command | its `timeout`, or `DEFAULT_TIMEOUT_S` | 10 s | the request |
 | a read for a page of the dashboard | `REQUEST_TIMEOUT_S` | 5 s | the request |
-| a heartbeat, or the ping that precedes it after an outage | `beat_timeout_ms` | 5 s | silence |
+| a heartbeat, or the probe that precedes it after an outage | `beat_timeout_ms` | 5 s | silence |
 | a claim, an outcome or a poll | `call_timeout_ms` | 10 s | silence |
 | a read that a handler makes through `ctx` | `call_timeout_ms` or `DEFAULT_TIMEOUT_S` | 10 s | silence |
 | the scan for overdue jobs | `DEFAULT_TIMEOUT_S` | 10 s | silence |

@@ -5,8 +5,8 @@ and SQL implementations with it, request by request. Comments refer to the rules
 
 1. The first claim for a slot wins and receives a lease.
 2. A heartbeat extends the lease if it carries the current token and the run has not been released.
-3. A run with an expired lease can be claimed again, up to `max_attempts` attempts in all, unless a newer run starts
-   first.
+3. A run with an expired lease can be claimed again, unless a newer run starts first. It gets up to `max_attempts`
+   attempts in all, not counting hand-overs.
 4. Finishing or releasing a run requires the current token.
 5. With `overlap="skip"`, no run starts while another run of the job has a live lease. A stored one-off waits
    until every other run of its job has ended, under either setting.
