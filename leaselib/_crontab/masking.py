@@ -1,7 +1,8 @@
 """Hide the credentials in the URLs of a command, which `leaselib cron --check` shows.
 
-An alert hides the rest of the line after `password=`. In a command, the shell's quoting shows where a value ends, so
-the arguments after it stay readable.
+A URL can hold a credential in its login (`redis://:secret@cache`) or in a query parameter (`?password=secret`).
+`alerts.masking` does the same task for error messages, but hides the rest of the line after `password=`. This module
+uses the shell's quoting to find where a value ends, so that the command's later arguments stay readable.
 """
 
 from __future__ import annotations
@@ -17,12 +18,15 @@ from leaselib._notifications.alerts.masking import (
 )
 
 _LOGIN = re.compile(rf"(?:://[^\s/:]*:(?!\d+/)|{BEFORE_REDIS_LOGIN})(?P<rest>\S+)")
-"""Matches up to the next space, because a password can hold the `://` or `",` at which alerts end a URL."""
+"""Matches the text before a URL's password, as in `://ann:`, and captures what follows as `rest`.
+
+`rest` extends to the next space, because a password can contain `://` or `",`, which would otherwise seem to end a URL.
+"""
 _PORT = re.compile(
     r"\w*://[^:]+:\d{1,5}/[^?@]*\?[\w-]+="  # postgresql://db:5432/shop?user=ann@example.com
     r"|(?:ssh|docker)://[^:]+:\d{1,5}/"  # docker://registry:5000/shop@sha256:1a2b
 )
-"""Matches a URL whose `@` ends no password. Alerts make this exception only for web addresses."""
+"""Matches the start of a URL whose colon is followed by a port. A later `@` in such a URL does not end a password."""
 
 _SHELL_WORD = re.compile(
     r"&?(?:"  # The & of a URL that lacks its quotes,
@@ -38,10 +42,11 @@ _BEFORE_VALUE = (
 )
 _END_OF_VALUE = r"""\\?&[\w.-]+=|\\?['"]{1,2}(?![^\s;|&)>%])"""
 """Matches the next parameter, or closing quotes before a space, an operator or the `%` that ends the command."""
+# If a shell word is just a URL, a quoted value may contain spaces. In a script (see `_SCRIPT`), a space ends the value.
 _PARAMETER_IN_URL = re.compile(rf"{_BEFORE_VALUE}(?P<secret>(?:(?!{_END_OF_VALUE}).)+)", re.IGNORECASE)
 _PARAMETER_IN_SCRIPT = re.compile(rf"{_BEFORE_VALUE}(?P<secret>(?:(?!{_END_OF_VALUE})\S)+)", re.IGNORECASE)
 _SCRIPT = re.compile(r"(?:(?!://)[^?\s])*\s")
-"""Matches a word with a space before its URL, such as the argument in `sh -c 'psql URL --file report.sql'`."""
+"""Matches a quoted argument that has a space before its URL, as in `sh -c 'psql URL --file report.sql'`."""
 
 
 def mask_command(text: str) -> str:
@@ -53,7 +58,8 @@ def _find_logins(text: str) -> Iterator[tuple[int, int]]:
     for match in _LOGIN.finditer(text):
         if "@" in match["rest"]:
             yield match.start("rest"), text.rindex("@", *match.span("rest"))
-    for match in find_url_passwords(text):  # `_LOGIN` takes the 12 in `redis://:12/secret@cache` for a port.
+    # Find the passwords that `_LOGIN` misses because they begin like a port, as in `redis://:12/secret@cache`.
+    for match in find_url_passwords(text):
         if not _PORT.match(match[0]):
             yield match.span("secret")
 

@@ -126,7 +126,8 @@ def _user_column_warnings(command: str, path: str | None) -> Iterator[str]:
     advice = "If it is the user column of a system crontab, pass --system."
     if not is_command(first):
         yield f"This machine has no program named {first!r} in PATH. {advice}"
-    elif user_id(first) is not None and not Path(second).suffix and is_command(second):  # Not `node /srv/job.js`.
+    elif user_id(first) is not None and not Path(second).suffix and is_command(second):
+        # The suffix test prevents a warning about `node /srv/job.js` on a machine that also has a user named `node`.
         yield f"{first!r} is both a program and a user on this machine. {advice}"
 
 

@@ -1,6 +1,6 @@
 """The syntax of single lines in a crontab file, as in crontab(5).
 
-Errors and warnings never repeat a command or a variable's value, because those may contain passwords.
+Errors and warnings quote only short fragments of a line, because a command or a variable's value may contain passwords.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ _INVISIBLE = "\ufeff\u200b\u200e\u200f\u2060\x1a"  # The last marks the end of a
 _VARIABLE = re.compile(r"""(?P<quote>["']?)(?P<name>[^\W\d][\w.-]*)(?P=quote)\s*=\s*(?P<value>.*)""")
 _OPTIONS = re.compile(r"#\s*leaselib\s*(?::|\s(?=\w+\s*=))(?P<options>.*)", re.IGNORECASE)
 _DISABLED_JOB = re.compile(r"#[#\s]*(?:@[a-z]+|[\d*][\d*,/-]*(?:\s+[\d*?][\w*,/-]*){2}\s+\S+\s+\S+)\s+\S.*")
+"""Matches a comment with a schedule and a command, such as `# 0 6 * * * backup.sh` or `# @daily backup.sh`."""
 _TIME_FIELD = re.compile(r"[\d*?][\d*,/#L-]*|(?:(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-]|[#/]\d)?)+", re.IGNORECASE)
+"""Matches a word that looks like a field of a schedule, such as `*/5`, `2030` or `mon-fri`."""
 _STRAIGHT_QUOTES = str.maketrans("\u201c\u201d\u201e\u2018\u2019", '"""\'\'')
 DEFAULT_SHELL = "/bin/sh"
 USER_NAME = re.compile(r"[^\W\d][\w.@-]{0,31}")
@@ -124,7 +126,7 @@ def _parse_job(line: str, *, system: bool) -> JobLine:
         user, text = _split_user(text)
     if not split_input(text)[0] or text.startswith("#"):
         raise ConfigurationError(f"Expected five time fields or a word such as @daily, and then a command, {_EXAMPLE}.")
-    if any("~" in field for field in fields[:-1]):
+    if any("~" in field for field in fields[:-1]):  # If a field is missing, the last one may be a command: `~/bin/x`.
         raise ConfigurationError("Random times (~) are not supported, because all machines must agree. Choose a time.")
     _check_command(text)
     return JobLine(" ".join(fields), text, user)

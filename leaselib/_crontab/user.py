@@ -31,7 +31,7 @@ def is_current_user(name: str) -> bool:
 
 def environment(variables: Mapping[str, str]) -> dict[str, str]:
     """Return this process's environment with a file's variables. As in cron, the password file supplies defaults."""
-    env = {name: hide(value) for name, value in os.environ.items()}
+    env = {name: hide(value) for name, value in os.environ.items()}  # `hide` changes only `repr`, for error reports.
     if sys.platform != "win32":
         with suppress(KeyError):
             user = pwd.getpwuid(os.geteuid())
@@ -41,7 +41,7 @@ def environment(variables: Mapping[str, str]) -> dict[str, str]:
 
 
 def native(text: str) -> str:
-    """Return the string that reaches a command as the file's own UTF-8, whatever this process's locale is."""
+    """Convert text from the crontab so that a command receives it as UTF-8, even if this process has another locale."""
     return os.fsdecode(text.encode())
 
 
