@@ -87,7 +87,7 @@ def add_slot(parser: ArgumentParser, default: str) -> None:
 
 
 def add_job_selection(parser: ArgumentParser) -> None:
-    """Add the arguments that `read_snapshot` evaluates."""
+    """Add the arguments that `_store.read_snapshot` evaluates."""
     add_job_filter(parser)
     add_selectors(parser)
     states = parser.add_mutually_exclusive_group()
@@ -114,7 +114,7 @@ def add_handler(parser: ArgumentParser) -> None:
 
 
 def add_selectors(parser: ArgumentParser) -> None:
-    """Add the arguments that `read_selectors` evaluates."""
+    """Add the arguments that `_bulk.read_selectors` evaluates."""
     add_handler(parser)
     parser.add_argument("--prefix", metavar="TEXT", help="Select the jobs whose names begin with this text.")
 

@@ -1,4 +1,4 @@
-"""What the commands that act on many jobs share."""
+"""Read the selection, show the progress and print the result of a command that acts on many jobs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class JobNames:
         self.unchanged: list[str] = []
 
     def observe(self, job: str, was_changed: bool | None) -> None:
-        """Note a job. This is an `Observer`."""
+        """Remember an examined job. `was_changed` is None if the job was not selected, or if its action failed."""
         names = self.changed if was_changed else self.unchanged
         if was_changed is not None and (self._keep_all or len(names) < MAX_LISTED_JOBS):
             names.append(job)

@@ -14,7 +14,11 @@ from leaselib.stores import is_safe_to_show
 
 
 def current_invocation(url: str | None, default_url: str | None, host_program: Sequence[str]) -> Invocation:
-    """Return how to run another command on `url`. Only `host_program`, if there is one, knows `default_url`."""
+    """Return how to run another command on `url`.
+
+    `host_program` is the framework's command that the user has typed, if any, such as `flask leaselib`. That command
+    can omit the URL if it is `default_url`. A plain `leaselib` can omit only the URL that is set in the environment.
+    """
     implied_url = default_url if host_program else os.environ.get(URL_VARIABLE)
     shown_url = URL_PLACEHOLDER
     if url and is_safe_to_show(url):
@@ -23,7 +27,11 @@ def current_invocation(url: str | None, default_url: str | None, host_program: S
 
 
 def find_host_program(options: Sequence[str]) -> list[str]:
-    """Return a framework's command, such as `flask --app shop leaselib`, or [] if code has called it."""
+    """Return the framework's command that started this process, such as `flask --app shop leaselib`.
+
+    Return [] if the command line lacks `leaselib`, as when code has invoked the command. `options` are the framework's
+    options that suggested commands must repeat.
+    """
     if "leaselib" not in sys.argv[1:]:
         return []
     arguments = sys.argv[1 : sys.argv.index("leaselib", 1)]
@@ -46,7 +54,8 @@ def _own_program() -> list[str]:
 def _launcher() -> list[str]:
     """Return the words that have started this process, such as `flask`, `python manage.py` or `python -m django`."""
     script = sys.argv[0]
-    if script.endswith(".py"):
+    if script.endswith(".py"):  # With `python -m django`, the script is the path of `__main__.py`.
+        # Keep the original command line up to the script or module, without the script's own arguments.
         return sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
     name = Path(script).name
     return [name if shutil.which(name) == script else script]

@@ -2,8 +2,8 @@
 
 The audit log records who paused, resumed, ran, reran, cancelled, rescheduled, purged, deleted or imported a job, and
 who dismissed slots. The store keeps the last 100 entries. A bulk action is one entry, for the job `*` with its
-selection. It omits the application's own calls of put_job(), delete_job() and store.purge(). For a job's results and
-errors, use `leaselib runs`.
+selection. The log omits the application's own calls of put_job(), delete_job() and store.purge(). For a job's results
+and errors, use `leaselib runs`.
 
 Exit codes: 0 on success; 1 if the store is unavailable.
 """

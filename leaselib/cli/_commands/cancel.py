@@ -1,8 +1,8 @@
 """Cancel a running job.
 
-The handler is signalled to stop at its next heartbeat. The run fails, unless the handler returns without having
-seen that signal. No other instance takes it over. A one-off that is waiting for its time or for a later try still runs,
-so use `leaselib delete` to withdraw it.
+The handler is signalled to stop at its next heartbeat. The run then fails, but it can still succeed if the handler
+returns before it has seen that signal. No other instance takes the run over. A one-off that is waiting for its time or
+for a later try still runs, so use `leaselib delete` to withdraw it.
 
 Exit codes: 0 on success, even if the job was not running; 1 if SLOT has no unfinished run, the store is unavailable or
 read-only, or the job is unknown.
@@ -51,7 +51,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
-        # With --missing, the command refuses work that the cancelled call has done, or may still do.
+        # Suggest `rerun` with --missing, which refuses the slot if the cancelled call has done its work, or is hung.
         first = cancelled[0]
         example = suggest_command("rerun --missing", first.job, format_iso(first.rerun_of or first.slot))
         print_warnings([f"{CANCEL_WARNING} For example, use {example}."])

@@ -57,7 +57,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         settings = store.diagnose(timeout=args.timeout)  # Read these first: they may explain why writes fail.
         findings = [*_test_store(store, args.timeout), check_time_zones(), *settings]
-        if not any(finding.what == "indexes" for finding in findings):  # `diagnose` examines only some jobs.
+        # `diagnose` checks the indexes for only some jobs. Check them thoroughly, unless it has already reported them.
+        if not any(finding.what == "indexes" for finding in findings):
             findings += store._check_indexes(args.timeout)
         if not any(finding.level == ERROR and finding.what in _NEEDED_FOR_TRIAL for finding in findings):
             findings += store._try_a_job(args.timeout)
@@ -97,10 +98,14 @@ def _test_store(store: Store, timeout: float) -> list[Finding]:
 
 
 def _time_writes(store: Store, timeout: float) -> list[float]:
-    """Time some probes on a connection of a read-only view. Any other would delete expired jobs from a full Redis."""
+    """Return the durations of some test writes.
+
+    They use a connection that was opened by a read-only view. If Redis is full, an ordinary connection would react to
+    a failed write by deleting expired jobs, and this command must change no job.
+    """
     with nullcontext(store) if store.is_read_only else closing(store.read_only()) as view:
-        view.ping(timeout=timeout)
-        view.is_read_only = False  # A probe only rewrites an existing value.
+        view.ping(timeout=timeout)  # Open the connection while the view is still read-only.
+        view.is_read_only = False  # Writing is harmless, because a probe only rewrites an existing value.
         durations_s: list[float] = []
         while len(durations_s) < MAX_TEST_WRITES and sum(durations_s) < MAX_WRITE_TEST_S:
             durations_s.append(measure_s(lambda: view.probe(timeout=timeout)))
@@ -116,7 +121,7 @@ def check_write_latency(durations_s: Sequence[float]) -> Finding:
     if min_lease_s > DEFAULT_LEASE_S:
         advice = f"Leases may expire before they are renewed. Speed up the store, or use a lease of {min_lease_s} s."
         return Finding(ERROR, "writes", found, advice)
-    if min_lease_s > DEFAULT_LEASE_S / HEARTBEATS_PER_LEASE:
+    if min_lease_s > DEFAULT_LEASE_S / HEARTBEATS_PER_LEASE:  # Warn if even a lease of 5 s would be too short.
         advice = f"The default lease of {DEFAULT_LEASE_S:g} s is safe. Do not use a lease under {min_lease_s} s."
         return Finding(WARNING, "writes", found, advice)
     return Finding(OK, "writes", found)

@@ -55,7 +55,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         app = dashboard(
             store,
             authorize=_authorize_as_current_user if args.allow_actions else None,
-            hosts=[*LOOPBACK_NAMES, host] if is_local else None,
+            hosts=[*LOOPBACK_NAMES, host] if is_local else None,  # Prevent DNS rebinding against a local server.
         )
         address = f"[{host}]:{args.port}" if ":" in host else f"{host}:{args.port}"
         try:

@@ -76,6 +76,7 @@ def _delete_many(args: argparse.Namespace, selection: Selection) -> ExitCode:
                 if args.finished:
                     print_text("--finished keeps any job that may be from put_job, until its retention ends.")
             return ExitCode.SUCCESS
+        # Unlike `agrees`, `confirm` also asks if there is no terminal, so a script cannot delete without saying yes.
         if not args.yes and not confirm(f"Delete {covered}?"):
             print_error("Nothing was deleted. Pass --yes to delete without being asked.")
             return ExitCode.FAILURE

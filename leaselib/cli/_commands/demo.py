@@ -55,7 +55,7 @@ def run(args: argparse.Namespace) -> ExitCode:
         verdict = f"{pluralize(len(failures), 'check')} failed" if failures else "All checks passed"
         print_text(f"{verdict} in {seconds} s.")
     if args.json:
-        summary = {
+        summary = {  # "demo" says whether all checks have passed, and "missing" lists the failed checks.
             "demo": not failures,
             "seconds": seconds,
             "lease": LEASE_S,

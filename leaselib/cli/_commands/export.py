@@ -7,9 +7,9 @@ run again.
 
 After the import, a stored job continues at its due slot. A one-off whose time has passed runs, subject to its max_late,
 and a finished one stays finished. A job in code catches up as after a restart: its latest run is not repeated, and
-`ctx.previous` still works. Older failures that the job has kept, and the pauses of handlers, are moved too. A run that
-was handed over, or whose lease has expired, is taken over with its checkpoint. A run with a live lease counts as
-failed, because its outcome is unknown, and the export warns about it.
+`ctx.previous` still works. The failures that the job has kept from before its latest run, and the pauses of handlers,
+are moved too. A run that was handed over, or whose lease has expired, is taken over with its checkpoint. A run with a
+live lease counts as failed, because its outcome is unknown, and the export warns about it.
 
 If a job cannot be read, the output file is not written. On standard output, such an export lacks its end line, so that
 `leaselib import` refuses it.

@@ -1,8 +1,8 @@
 """Summarize stored jobs by handler.
 
 WAITING counts the jobs with a slot to come, and DUE those among them whose time has come. OLDEST is how long the first
-of these has waited: if it grows, the handler has too few threads. A count that ends in + has stopped early, so that the
-command is fast on any store. Use `leaselib status --handler NAME` to list a handler's jobs.
+of these has waited: if it grows, the handler has too few threads. A count that ends in + is a lower bound: counting
+stops early, so that the command is fast on any store. Use `leaselib status --handler NAME` to list a handler's jobs.
 
 The list can omit a handler that no instance has, such as a misspelled one. Such a handler is found only if it is
 paused, or if one of its jobs is among the first 100 to become overdue. `leaselib status --handler NAME` still lists

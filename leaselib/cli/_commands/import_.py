@@ -81,7 +81,7 @@ def _print_result(result: ImportResult, total: int, args: argparse.Namespace) ->
         print_json({"total": total, "imported": result.imported, "unchanged": unchanged, "left_out": left_out})
     elif args.dry_run:
         print_text(f"The file is valid. Jobs and handler pauses in it: {total:,}.")
-    elif total and result.earlier == total:
+    elif total and result.earlier == total:  # `earlier` counts the items that a previous import of this file handled.
         print_text("This file has been imported already, so nothing was changed. See --force.")
     else:
         print_text(f"Imported {result.imported:,} of {total:,} jobs and handler pauses.")

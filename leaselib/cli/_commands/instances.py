@@ -2,8 +2,9 @@
 
 An instance is a started scheduler. Each one reports to the store every 30 seconds; SEEN is the age of its last report.
 Running instances are listed first. An instance that crashed is shown as `up` until 90 seconds after its last report.
-With a hung call, these times are 4 and 12 seconds. WORKERS is the number of its threads for jobs, and BUSY is how many
-were in use at that report. Instances cannot report to a full or read-only store. `leaselib check` detects that.
+An instance with a hung call reports every 4 seconds instead, and is shown as `up` until 12 seconds after its last
+report. WORKERS is the number of an instance's threads for jobs, and BUSY is how many were in use at its last report.
+Instances cannot report to a full or read-only store. `leaselib check` detects that.
 
 Exit codes: 0 on success; 1 if the store is unavailable or the job is unknown.
 """

@@ -3,8 +3,8 @@
 The command polls the store until you press Ctrl-C or --count is reached. It keeps polling during an outage.
 
 On a terminal with rich installed, the table updates in place and changes scroll above it. If the terminal is
-too short, the table cycles through pages. Otherwise, or with --plain or NO_COLOR, the table is printed once, followed
-by one line per change. With --json, every poll prints the full status.
+too short, the table cycles through pages. Without a terminal or rich, or with --plain or NO_COLOR, the table is printed
+once, followed by one line per change. With --json, every poll prints the full status.
 
 Exit codes: 0 after Ctrl-C or if the last poll succeeded; 1 if it could not read the store or a job's records.
 """

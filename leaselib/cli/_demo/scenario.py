@@ -103,7 +103,8 @@ class Scenario:
             process.kill()
         elif sys.platform != "win32":
             process.terminate()
-        elif process.stdin is not None:  # A Windows process cannot handle SIGTERM.
+        elif process.stdin is not None:
+            # A Windows process cannot handle SIGTERM. The instance also stops cleanly when its standard input closes.
             process.stdin.close()
         self._print_event(f"sent {failover.signal} to {runner}", Color.RED)
 

@@ -25,7 +25,9 @@ MAX_NAMED_JOBS = 20
 
 
 def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str | None = None) -> str:
-    """Return the commands that repair all failed slots, or those of a handler, and that dismiss those of one job.
+    """Return advice that suggests one command to repair failed slots, and one to dismiss the failed slots of `job`.
+
+    The repair selects `job` if `is_only_job` says that no other job needs one, or else `handler`, or else all jobs.
 
     A dismissal of all jobs could drop work that the output does not show, so it is never suggested.
     """
@@ -40,7 +42,11 @@ def print_failed_slots(
     stored_jobs: Sequence[str] = (),
     handler: str | None = None,
 ) -> None:
-    """Print a line for each job with failed slots, and the commands for the stored jobs and those to rerun."""
+    """Print a line for each job with failed slots, and then suggest commands if any job needs a rerun.
+
+    `stored_jobs` are some stored jobs that need a rerun, which `failed_slots` may lack. The commands name one job as an
+    example: the first of `stored_jobs`, or else the first job whose `advice` is "rerun".
+    """
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:
         slots = describe_failed_slots(failed_slots[job], advice.get(job, "nothing-to-repair"))
@@ -84,7 +90,9 @@ def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
 def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None:
     state = read_state(store, job, 0, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    needs_each_slot = choose_rule(state, read_fleet(store, timeout)) == "each-slot"  # Otherwise this run does the work.
+    # Warn only if each slot has its own work. For other jobs, such as one with `covers_missed`, the extra run does the
+    # missing work.
+    needs_each_slot = choose_rule(state, read_fleet(store, timeout)) == "each-slot"
     slot_ms = read_review(store, state, timeout).latest_slot_ms(now_ms) if needs_each_slot else None
     if slot_ms is None:
         return None

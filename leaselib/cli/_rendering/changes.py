@@ -42,7 +42,7 @@ def snapshot_changes(store: Store, before: Snapshot, after: Snapshot, timeout: f
             yield f"{job.name}  unreadable: {job.error}"
             continue
         old_runs = current_runs(old) if old else {}
-        # A job that has only entered the selection may have a long history, which is not news.
+        # A job that the last poll did not show may have a long history. Do not report those old runs as changes.
         was_hidden = old is None and had_hidden_jobs
         runs = current_runs(job)
         if not was_hidden:
@@ -66,7 +66,7 @@ def _condition_changes(old: JobView | None, new: JobView, now: datetime) -> Iter
     after = describe_conditions(new, now)
     for condition, text in after.items():
         if condition is Condition.NO_INSTANCE and new.handler is None:
-            continue  # Reported once for the instance instead of once per job.
+            continue  # The line "instance ... is down" stands for all of that instance's jobs in code.
         if condition in (Condition.FAILED, Condition.FAILED_SLOTS, Condition.OVERDUE_CAUSE):
             continue  # These only explain a change that has a line of its own.
         still_overdue = condition is Condition.OVERDUE and condition in before
@@ -92,8 +92,9 @@ def _runs_between_polls(store: Store, old_runs: RunsBySlot, job: JobView, timeou
             if old_runs and history[-1].slot <= min(old_runs):
                 break  # It reaches back to the last poll.
     except StoreError as error:
-        if error.job is None:  # Otherwise an old record is malformed, and the current runs can still be reported.
+        if error.job is None:  # The whole store has failed.
             raise
+        # One of the job's older runs is malformed. Its current runs can still be reported.
     runs = {}
     for run in history:
         is_new = old_latest is None or run.slot > old_latest

@@ -80,13 +80,15 @@ def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
         lines[Condition.OVERDUE_CAUSE] = job.overdue_cause
     if job.blocked_since:
         lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
+    # `hung_calls_on` lists the instances on which a call of this job is hung. `hung_on` lists those that no longer
+    # start the job because of too many hung calls. For a stored job, these can be calls of its handler's other jobs.
     if job.hung_on and has_hung_call(job):
         lines[Condition.HUNG] = f"too many calls are hung on {abbreviate_names(job.hung_on)}"
     elif job.hung_calls_on:
         lines[Condition.HUNG] = f"a call is hung; to end it, restart {abbreviate_names(job.hung_calls_on)}"
     elif job.hung_on:
         lines[Condition.HUNG] = f"cannot start on {abbreviate_names(job.hung_on)}, where other jobs' calls are hung"
-    if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):
+    if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):  # The overdue cause may already quote it.
         lines[Condition.UNRUNNABLE] = f"an instance cannot run it: {job.unrunnable}"
     return lines
 

@@ -1,4 +1,7 @@
-"""The objects in `--json` output. Scripts depend on these keys, so they are never renamed."""
+"""The objects in `--json` output. Scripts depend on these keys, so they are never renamed.
+
+For that reason, `blocked_on` and an instance's `blocked` remain as aliases of `hung_on` and `hung`.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +26,10 @@ JsonObject = dict[str, Any]
 DEFAULT_FORMER_INSTANCES = 20
 _OMITTED_JOB_FIELDS = (
     *("name", "progress", "blocked_on"),  # Other keys have these.
-    *("steered_ms", "defined_at", "failures", "removed", "expires", "lost_at", "waiting_one_off"),  # Not in the text.
+    *("steered_ms", "defined_at", "failures", "removed", "expires", "lost_at", "waiting_one_off"),
 )
+"""The fields of `JobView` that get no key. The JSON has every fact that the text of `status` shows, but the text does
+not show the fields of the second line."""
 
 
 def encode_view(view: Any, *omitted: str) -> JsonObject:
@@ -63,7 +68,7 @@ def print_status(store: Store, args: argparse.Namespace, *, tokens: bool = False
 
 
 def _encode_snapshot(snapshot: Snapshot, *, tokens: bool, limit: int | None) -> JsonObject:
-    """Encode a snapshot, with all running instances and up to `limit` others."""
+    """Encode a snapshot, with all running instances and up to `limit` others. --limit applies to them as to jobs."""
     clock = snapshot.clock
     instances = _limit_former_instances(snapshot.instances, limit or DEFAULT_FORMER_INSTANCES)
     return {

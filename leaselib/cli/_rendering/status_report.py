@@ -1,4 +1,9 @@
-"""The text report that `status` and `watch` print."""
+"""Format the text report that `status` and `watch` print: a header about the store, and then a table of jobs.
+
+The table has two forms. If the user has asked for a list, as with a filter or --limit, it shows the selected jobs.
+Otherwise it is a summary, in which a handler with many jobs is one row. Only a summary has `Snapshot.survey`, the jobs
+that were read for it.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +59,8 @@ GROUP_EXPLANATIONS = {
     Status.NO_INSTANCE: Condition.NO_INSTANCE,
     Status.PAUSED: Condition.HANDLER_PAUSED,
 }
-"""For a group of a handler's jobs in each of these states, the line of its first job that explains them all."""
+"""The condition that explains each status. A handler's row groups its jobs by status, and explains a whole group with
+the text that this condition has for the group's first job."""
 ALWAYS_COUNTED: tuple[JobFilter, ...] = ("failed", "overdue", "running", "paused")
 
 
@@ -74,6 +80,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if snapshot.counts["all"].value and not fleet.running:
         fields["online"] += f". {remedies.advise_store_check()}"
+    # A hung call has outlasted its `max_runtime`. A blocked job has a long run that may only be slow. Both pieces of
+    # advice explain a restart, so show only one.
     if instances := instances_to_restart(fleet):
         fields["restart"] = f"needed to end the hung calls. {remedies.advise_restart(instances, names_command=False)}"
     elif snapshot.counts["blocked"].value:
@@ -89,7 +97,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         slots = snapshot.lost_slots.of("slot")
         advice = _format_lost_slots_advice(snapshot.lost_slots_advice)
         fields["lost"] = f"{slots} that nobody ran; see {suggest_command('status --lost')}{advice}"
-    if snapshot.survey is None and ("failed" in fields or "lost" in fields):  # The table may show only some jobs.
+    # The user's filter or limit applies to the table, but not to the suggested commands.
+    if snapshot.survey is None and ("failed" in fields or "lost" in fields):
         fields["note"] = "Unless it names a job, a command above acts on all jobs of all handlers, listed or not."
     if snapshot.paused_handlers:
         fields["paused"] = f"handlers {', '.join(snapshot.paused_handlers):.500}"
@@ -116,7 +125,8 @@ def _format_job_counts(snapshot: Snapshot, fleet: Fleet) -> str:
     hung = len(jobs_with_hung_calls(fleet))
     if hung:
         parts.append(f"{hung:,} hung")
-    behind = JobCount(counts["hung"].value - hung, counts["hung"].capped)  # The filter finds both kinds.
+    # `counts["hung"]` also includes the jobs that only wait behind the hung calls of their handler's other jobs.
+    behind = JobCount(counts["hung"].value - hung, counts["hung"].capped)
     if behind.value > 0:
         parts.append(f"{behind} {Status.BEHIND_HUNG_CALLS.label}")
     if counts["lost"].value:
@@ -199,7 +209,7 @@ def _job_rows(job: JobView, now: datetime, shown_causes: set[str]) -> list[Row]:
     rows = [_run_row(job, run, now) for run in current_runs(job).values()]
     if not rows:
         rows = [Row({"JOB": job.name, "STATE": _state_without_runs(job)})]
-    if job.next_try:
+    if job.next_try:  # The last try has failed, but a one-off does not count as failed while another try follows.
         rows[0].cells["STATE"] = "waiting"
     instances = [name for definition in job.versions for name in definition.running_instances]
     rows[0].cells |= {
@@ -209,7 +219,9 @@ def _job_rows(job: JobView, now: datetime, shown_causes: set[str]) -> list[Row]:
         "SCHEDULE": job.schedule or "-",
     }
     conditions = describe_conditions(job, now)
-    if job.overdue_cause is not None:  # A backlog has the same long cause for every job.
+    if job.overdue_cause is not None:
+        # Show each cause once, because all jobs in a backlog have the same long one. Also omit the cause if another
+        # line already says that no instance has the job.
         if job.overdue_cause in shown_causes or Condition.NO_INSTANCE in conditions:
             del conditions[Condition.OVERDUE_CAUSE]
         shown_causes.add(job.overdue_cause)

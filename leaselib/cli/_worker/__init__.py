@@ -1,7 +1,7 @@
-"""Run a process that only executes jobs, for the `worker` commands and `cron`.
+"""Run a process that only executes jobs, for `leaselib worker` and `leaselib cron`.
 
-- `service` runs the scheduler until the process is told to stop.
-- `liveness` answers a container's probe meanwhile.
+- `service` sets up the log, the stop timeout and the liveness probe around `Scheduler.run_forever()`.
+- `liveness` answers that probe, which a container platform sends.
 - `forced_exit` ends the process if a handler outlasts the stop.
-- `open_files` fits the number of simultaneous commands to the limit on open files.
+- `open_files` fits the number of a crontab's simultaneous shell commands to the limit on open files.
 """

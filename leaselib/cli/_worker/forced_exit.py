@@ -1,7 +1,11 @@
-"""End a worker command whose output is blocked, or whose cut-off handler would work beside the run's next attempt.
+"""Force a stopping `worker` or `cron` process to exit, in two cases in which Python would keep it alive.
 
-Handlers run in daemon threads, which end with the process. But Python first waits for `concurrent.futures` pools and
-non-daemon threads, while no lease is renewed. Only leaselib's own commands may end that wait.
+- A handler is *cut off*: it is still running after `stop()`, so its lease is no longer renewed. Handlers run in daemon
+  threads, which end with the process. But Python first waits for `concurrent.futures` pools and non-daemon threads.
+  Meanwhile, another instance could take the run over, and both attempts would run at once.
+- Nobody reads the process's output, so Python would wait forever to flush it.
+
+Only leaselib's own commands force an exit. In any other program, ending the process is not the library's decision.
 """
 
 from __future__ import annotations
@@ -25,15 +29,18 @@ EXIT_GRACE_S = 4
 
 
 def exit_before_takeover() -> None:
-    """Limit the interpreter's shutdown. Call this after `stop()`, because Python 3.12 may refuse new threads later."""
+    """Start a thread that ends the process if a cut-off handler outlasts its lease during Python's shutdown.
+
+    Call this right after `stop()`. An exit hook would be too late, because Python 3.12 may refuse new threads by then.
+    """
     if shutdown.cut_off_jobs() and threading.current_thread() is threading.main_thread():
         exiting = threading.Event()
         shutdown.at_main_thread_exit(exiting.set)
-        threads.spawn("forced-exit", partial(_watch_leases, exiting))
+        threads.spawn("forced-exit", partial(_exit_at_lease_deadline, exiting))
 
 
 def exit_if_output_is_blocked(stop_timeout_ms: int) -> None:
-    """End the process if nobody reads its output during a whole stop. Python would wait forever to flush it."""
+    """End the process if its output is blocked now, and stays blocked for the stop timeout plus `EXIT_GRACE_S`."""
     longest_stop_s = stop_timeout_ms / 1000 + EXIT_GRACE_S
     for stream in (sys.__stdout__, sys.__stderr__):
         if stream is None:
@@ -50,11 +57,12 @@ def _wait_until_writable(stream: TextIO, timeout_s: float) -> bool:
     return bool(writable)
 
 
-def _watch_leases(exiting: threading.Event) -> None:
+def _exit_at_lease_deadline(exiting: threading.Event) -> None:
+    """Once the main thread has ended, force the exit if other threads delay it past a cut-off handler's deadline."""
     exiting.wait()
     clock.sleep(shutdown.POOL_TASK_WAIT_MS / 1000)  # Idle pools close in this time.
-    while pool_threads() or serving_threads():
-        for job, deadline_ms in shutdown.cut_off_jobs():
+    while pool_threads() or serving_threads():  # The application's non-daemon threads, for which Python waits.
+        for job, deadline_ms in shutdown.cut_off_jobs():  # After the deadline, another instance can take the run over.
             if deadline_ms <= clock.SYSTEM.boot_ms():
                 _exit_now(f"Exiting without waiting for threads and pools, because they keep job {job!r} running.")
         clock.sleep(shutdown.THREAD_POLL_INTERVAL_S)
@@ -66,6 +74,7 @@ def _exit_now(message: str | None = None) -> NoReturn:
             print_error(message)
             sys.stdout.flush()
     finally:
+        # Kill the children, such as those of a process pool, which would otherwise continue the handler's work.
         for child in import_module("multiprocessing").active_children():
             child.kill()
         os._exit(ExitCode.FAILURE)

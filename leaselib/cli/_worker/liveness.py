@@ -20,7 +20,10 @@ SHUTDOWN_POLL_INTERVAL_S = 0.1
 
 
 def _judge(health: Health) -> tuple[HTTPStatus, str]:
-    """Return the probe's response. An outage does not fail it. It gives no details, because it has no login."""
+    """Return the status and body of the probe's response.
+
+    An outage of the store does not fail the probe. The body gives no details, because the server has no login.
+    """
     if health.stalled:
         return HTTPStatus.SERVICE_UNAVAILABLE, "stalled"
     if health.hung_jobs:
@@ -37,6 +40,7 @@ def liveness_probe(port: int, read_health: Callable[[], Health]) -> Iterator[Non
         server = _Server(port, read_health)
     except OSError as error:
         advice = "Choose another --health-port. If a stopping worker still uses this one, wait until it has exited."
+        # The store is not involved, but the CLI reports a StoreError as a failure, with exit code 1.
         raise StoreError(f"Cannot listen on port {port}: {error.strerror}. {advice}") from error
     with server:
         if hasattr(os, "register_at_fork"):  # A child that outlives this process must not keep the port.

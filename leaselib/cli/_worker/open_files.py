@@ -1,4 +1,4 @@
-"""Fit the number of simultaneous commands to the process's limit on open files."""
+"""Fit the number of shell commands that `leaselib cron` runs at once to the process's limit on open files."""
 
 from __future__ import annotations
 

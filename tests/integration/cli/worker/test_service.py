@@ -93,4 +93,4 @@ def test_thread_that_keeps_a_job_running_beyond_its_lease_forces_the_exit(monkey
     exiting = threading.Event()
     exiting.set()
     with pytest.raises(SystemExit, match="report"):
-        forced_exit._watch_leases(exiting)
+        forced_exit._exit_at_lease_deadline(exiting)
