@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 else:
     __getattr__ = lazy_exports(__name__, {"SQLiteStore": "leaselib.stores.sqlite"})
 
+# A few of these names come from `_operations` and `errors`. They are offered here for the code that uses a store.
 __all__ = [
     "ALL_JOBS",
     "COUNTED_RUNS",

@@ -1,4 +1,7 @@
-"""Access the driver's connection behind an application's Django or SQLAlchemy connection."""
+"""Access the driver's connection behind an application's Django or SQLAlchemy connection.
+
+An application passes its own connection, as in `put_job(connection=...)`, to make a write part of its transaction.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,9 @@ def unwrap(connection: Any, driver_type: type[T], driver_name: str) -> T:
     if hasattr(connection, "ensure_connection"):
         connection.ensure_connection()  # Django connects on first use.
     elif getattr(connection, "connection", connection) is None:
-        connection.cursor().close()  # The documented way, in which a third-party backend may also send a query.
+        # In case Django drops the undocumented `ensure_connection`, connect in the documented way, by opening a cursor.
+        # This is the second choice, because a third-party backend may send a query for each new cursor.
+        connection.cursor().close()
     inner = getattr(connection, "connection", connection)
     driver_connection = getattr(inner, "driver_connection", inner)
     _refuse_asynchronous(driver_connection)  # SQLAlchemy's run_sync() only hides an asynchronous driver.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-# Name resolution would import this codec in a background thread. A child that is forked meanwhile could not import it.
+# Import this codec now, because name resolution would otherwise import it in a background thread. A child that is
+# forked during that import would inherit the import's lock, and hang when it needs the codec.
 import encodings.idna  # noqa: F401
 import os
 import threading
@@ -13,7 +14,7 @@ from leaselib._util import clock, threads
 from leaselib.stores._connection import Deadline
 
 MAX_RESULT_AGE_MS = 60_000
-"""How long the result of a call that outlasted its caller remains usable."""
+"""How long after a call's start a later caller may still use its result, if the call has already ended."""
 
 T = TypeVar("T")
 
@@ -21,9 +22,9 @@ T = TypeVar("T")
 class BoundedCall(Generic[T]):
     """Call a function in a background thread, and wait for it until a deadline.
 
-    A call that times out is left for the next caller. A slow function therefore occupies only one thread, and a retry
-    succeeds even if every call takes longer than the deadline. Threads share the object without a lock: a race only
-    repeats a call.
+    A call that times out keeps running, and the next caller waits for that same call. A slow function therefore
+    occupies only one thread, and a retry can succeed even if every call takes longer than the deadline. Threads share
+    the object without a lock: a race only repeats a call.
     """
 
     def __init__(self, thread_name: str, function: Callable[[], T]) -> None:
@@ -54,7 +55,9 @@ class Call(Generic[T]):
         self.error: BaseException | None = None
         self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function
-        del function  # Its `repr` may show a password, and this frame is in the traceback if no thread can start.
+        # The function's `repr` may show a password, so hide the variable from error reporters such as Sentry. They see
+        # this frame if no thread can start, because the function's error is then chained to the RuntimeError below.
+        del function
         self._pid = os.getpid()
         self._started_ms = clock.SYSTEM.boot_ms()
         try:

@@ -77,10 +77,12 @@ class Deadline:
         return max(_MIN_WAIT_S, (end_ns - clock.SYSTEM.boot_ns()) / 1e9)
 
     def brief(self, seconds: float) -> Deadline:
-        """Return a deadline for a step that must not wait long for a frozen server, but must outlast a slow one.
+        """Return a shorter deadline for one step, which gives up soon on a frozen server but waits for a slow one.
 
-        The step gets `seconds`. If this deadline is patient, it gets at least twice the longest wait for a reply in the
-        `Patience` block so far. In both cases, it starts with no more time than this deadline has left.
+        For example, a frozen node of a Redis Cluster must not use up the time for asking the other nodes.
+
+        The step gets `seconds`. If this deadline is patient, the step gets at least twice the longest wait for a reply
+        in the `Patience` block so far. In both cases, the step starts with no more than this deadline's remaining time.
         """
         slowest_reply_s = 0 if self._patience is None else self._patience.slowest_ns / 1e9
         return Deadline(min(max(seconds, 2 * slowest_reply_s), self.left()))

@@ -55,7 +55,11 @@ def evaluate_network(found: str, *, is_local: bool, is_verified: bool, remedy: s
 
 
 def alembic_warning(condition: str = "") -> Finding:
-    """Warn that Alembic manages the store's database. Whether the project filters its tables is not visible there."""
+    """Warn that Alembic manages the store's database, so that a generated migration may drop leaselib's tables.
+
+    A project that already excludes these tables gets the warning too, because the database does not show that setting.
+    `condition` is a clause that says when the tables are dropped, such as " if they are in the default schema".
+    """
     advice = (
         f"A generated migration drops leaselib's tables{condition}. leaselib's Flask extension prevents that. Without "
         'it, give Alembic the include_name filter from the manual\'s page "Stores".'

@@ -1,4 +1,7 @@
-"""Build `Instance` values from presence reports."""
+"""Build the `Instance` values of `Store.instances` from the instances' presence reports.
+
+An instance's jobs come from the registrations in the jobs' records, which are read only if a caller asks for them.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +57,7 @@ class RegisteredJobs(Mapping[str, Mapping[str, Any]]):
         registration = registration_of(self._instance, self._registry.of(job)) if isinstance(job, str) else None
         if registration is None:
             raise KeyError(job)
+        # `Instance.jobs` shows a job's schedule and options. The registration also names the job's function.
         return {key: value for key, value in registration.fields().items() if key != "function"}
 
     def __iter__(self) -> Iterator[str]:
@@ -82,7 +86,7 @@ def build_instances(entries: list[Entry], registry: Registry, now_ms: int) -> li
             since=from_ms(info.since_ms),
             seen=from_ms(entry.at_ms),
             alive=info.is_alive(entry.at_ms, now_ms),
-            jobs={} if info.group is None else RegisteredJobs(info, registry),
+            jobs={} if info.group is None else RegisteredJobs(info, registry),  # An older release reports no group.
             stopped=info.stopped,
             report=info.after_silence(now_ms - entry.at_ms),
         )

@@ -1,8 +1,9 @@
-"""The pool of connections for direct calls to a store.
+"""The pool of connections for direct calls to a store: those of `Store` methods, such as `put_job`.
 
-Calls take turns. That alone would make every round trip four times as long for 16 threads on four connections, so a
-call that only reads also sends the reads that are waiting. Writes are never shared: if their sender were interrupted,
-nobody would know whether they had been executed.
+If all connections are in use, calls wait in a queue. With 16 threads on four connections, the queue alone would make
+every round trip four times as long. So when a read-only call gets a connection, it adds the requests of the waiting
+read-only calls to its own batch. Those calls are its *passengers*. A call that writes is never a passenger: if its
+sender were interrupted, nobody would know whether the write had been executed.
 
 The pool has no mutex, because a signal handler could interrupt its holder, and one created before gevent's patching
 would block every greenlet. Each change to the shared state is a single atomic operation on a list or dict instead.
@@ -24,7 +25,10 @@ MAX_IDLE_CONNECTIONS = 4
 MAX_PASSENGERS = 24
 """How many waiting calls another may take along. This bounds how much they can delay it."""
 RECHECK_S = 0.25
-"""How often a waiting call looks for a free connection out of turn. A signal handler may hold up the call ahead."""
+"""How often a waiting call looks for a free connection, even if it is not first in the queue.
+
+The first call cannot take the connection while a signal handler has interrupted its thread.
+"""
 
 
 class _Call:
@@ -44,7 +48,11 @@ class _Call:
         self._asleep.acquire()
 
     def can_share(self) -> bool:
-        """Return whether it is harmless to send the batch twice. A patient deadline needs its own thread's replies."""
+        """Return whether this call may be a passenger, or take passengers along.
+
+        The call must only read, because a passenger's requests may be sent twice. Its deadline must not be patient
+        (see `Deadline`), because only the replies that its own thread receives extend such a deadline.
+        """
         return not self.deadline.is_patient and all(map(is_read, self.requests))
 
     def sleep(self, seconds: float) -> bool:
@@ -123,7 +131,8 @@ class ConnectionPool:
                         raise self._exhausted_error(call)
                     call.is_passenger = False  # Its sender may be stuck, and reading twice is harmless.
                     if left_s < call.deadline.seconds / 2:
-                        # Go to the back. Otherwise an overloaded pool would serve only calls with no time left.
+                        # Half of the call's time is gone, so let newer calls go first. In strict order, an overloaded
+                        # pool would serve each call just before its deadline, with too little time to succeed.
                         self._waiting[call] = self._waiting.pop(call)
                 if not call.is_passenger and self._start_sending(call):
                     return
@@ -135,14 +144,20 @@ class ConnectionPool:
         return (call for call in list(self._waiting) if not call.is_passenger and call not in self._sending)
 
     def _wake_next(self) -> None:
-        """Wake a waiting call for each free connection. It reserves the connection itself, so none can be lost."""
+        """Wake a waiting call for each free connection.
+
+        The woken call reserves the connection itself, so no connection stays reserved for a call that has given up.
+        """
         free = self._max_connections - len(self._sending)
         if self._waiting and free > 0:
             for call in islice(self._queue(), free):
                 call.wake()
 
     def _send_with_passengers(self, connect: Callable[[], Connection], call: _Call) -> list[RawResponse | StoreError]:
-        """Send a call's reads together with those that are waiting. A passenger that fails keeps its turn."""
+        """Send a call's reads together with those of waiting calls, and return the call's own responses.
+
+        If a passenger's request fails, the passenger does not get the error. It keeps its place in the queue instead.
+        """
         passengers = list(islice(filter(_Call.can_share, self._queue()), MAX_PASSENGERS))
         try:
             requests = list(call.requests)
@@ -174,8 +189,9 @@ class ConnectionPool:
         except BaseException:
             connection.close()  # An interrupted connection may still have a response pending.
             raise
-        # Prefer the connection that worked last, even if it has broken since and must reconnect. The server may be
-        # refusing any further one, and after a failover the other idle ones are stale.
+        # Use the connection that worked last for the next call, even if it has broken since and must reconnect. The
+        # other idle connections are worse choices. The server may be refusing additional connections. And after a
+        # failover, they still lead to the old server, which they notice only when they are used.
         if responses and not isinstance(responses[0], StoreError):
             self._last_working = connection
         if connection is self._last_working:

@@ -19,7 +19,10 @@ class IndexedJob(NamedTuple):
 
 
 def finish_reindex(batches: Iterable[Sequence[IndexedJob]], progress: Callable[[int], None] | None) -> int:
-    """Consume the batches and return the number of jobs. Raise StoreError at the end if any job is malformed."""
+    """Run a reindex to its end, and return the number of jobs. Raise StoreError at the end if any job is malformed.
+
+    `batches` is the backend's generator, which reindexes each batch when this function asks for it.
+    """
     done = 0
     malformed_count = 0
     first_malformed = None
