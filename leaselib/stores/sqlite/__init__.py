@@ -8,9 +8,11 @@ The lease rules run in Python (`_model.rules`), inside a transaction. A batch of
     _table          reads and writes the rows (`_queries`, `_codec`)
 
 `_file` opens the database, `_filesystem` detects unsafe locations, and `_schema` creates the tables. `_handle` keeps a
-forked child from inheriting the open file. `_pins` and `_checkpointer` keep copies of the file safe and current.
-`_transactions` uses the application's own connection, `_reindex` rebuilds the job indexes, and `_diagnostics` checks
-the file.
+forked child from inheriting the open file. `_transactions` uses the application's own connection, `_reindex` rebuilds
+the job indexes, and `_diagnostics` checks the file.
+
+An application may copy the file, as for a backup. `_pins` keeps that from corrupting the database. If the application
+also has tables in the file, `_checkpointer` moves recent commits into the file, so that a copy has them.
 """
 
 from leaselib.stores.sqlite._store import SQLiteStore

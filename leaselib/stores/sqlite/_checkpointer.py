@@ -1,6 +1,7 @@
 """Keep the database file up to date, and its -wal file empty, if an application shares it.
 
-SQLite moves commits from the -wal file into the database when the last connection closes, or after 1,000 pages. Our
+SQLite first writes commits to the -wal file, its *log*. A *checkpoint*, which has nothing to do with `ctx.checkpoint`,
+copies them into the database file. SQLite checkpoints when the last connection closes, or after 1,000 pages. Our
 connections stay open, so a copy of the application's file, or a container's mount of it, would lack days of commits.
 After a kill, the -wal file would also remain, and SQLite would apply it to a backup that is copied into place.
 
@@ -9,7 +10,8 @@ that checkpoint records frames as copied that are not, which corrupts the databa
 does not prevent this, because it continues without the write lock if it cannot get it. We therefore take two steps:
 
 1. Copy the commits while a second connection holds the write lock, so that no writer can restart the log.
-2. Empty the log while a reader of the complete database file keeps every checkpoint from copying or recording anything.
+2. Empty the log while a read transaction is open that began after step 1 had copied every commit. Such a reader uses
+   only the database file. SQLite therefore lets no checkpoint copy or record anything, but allows emptying the log.
 """
 
 from __future__ import annotations
@@ -28,14 +30,18 @@ INTERVAL_S = 1.0
 MAX_WAIT_FOR_PAUSE_S = 60.0
 
 Occasion = Literal["read", "write", "claim"]
-"""What a transaction does. Each has its own interval, so that a poll cannot use up the turn of a claim."""
+"""What a transaction does. Each occasion gets at most one checkpoint per `INTERVAL_S`.
+
+The occasions are timed separately, so that a recent poll cannot prevent the checkpoint after a claim (see `run`).
+"""
 
 
 class Checkpointer:
     """Checkpoint between the transactions of one connection, without waiting for readers or writers.
 
     Attributes:
-        due_s: From when to surround a transaction with `prepare` and `run` again.
+        due_s: For each occasion, the earliest time of the next checkpoint. From then on, the connection calls `prepare`
+            before such a transaction, and `run` after it.
     """
 
     def __init__(
@@ -56,9 +62,10 @@ class Checkpointer:
         self._up_to_date_s = now_s()
 
     def prepare(self) -> None:
-        """Note whether the log is empty, and if so, make the next transaction read the file again.
+        """Remember whether the log is empty. If it is, drop SQLite's cached pages, in case a backup was restored.
 
-        In WAL mode, SQLite does not notice a backup that is copied over the file, and would write old pages into it.
+        In WAL mode, SQLite does not notice a backup that is copied over the file, and would write cached pages into it.
+        If the log is not empty, dropping them would not help, because SQLite applies the log to the backup.
         """
         with suppress(OSError):  # The transaction deals with a deleted file.
             self._log_was_empty = not self._wal_path.stat().st_size
@@ -68,9 +75,12 @@ class Checkpointer:
     def run(self, occasion: Occasion) -> None:
         """Move new commits into a shared database. A failure loses nothing, because they stay in the -wal file.
 
-        The application's deferred transactions fail if they meet our write lock, so skip the checkpoint until the
-        application has paused. There are two exceptions. A claim does not wait, because its job may be about to
-        copy the database file. Other writes stop waiting once the file has been out of date for `MAX_WAIT_FOR_PAUSE_S`.
+        A checkpoint takes the write lock, and the application's deferred transactions fail if they meet that lock. So
+        skip the checkpoint unless the application has paused, which means that it has not committed lately.
+
+        There are two exceptions. After a claim, checkpoint without a pause, because the claimed job may be a backup
+        that is about to copy the database file. After another write, do so once the file has been out of date for
+        `MAX_WAIT_FOR_PAUSE_S`.
         """
         try:
             if occasion == "read":

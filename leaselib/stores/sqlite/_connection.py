@@ -8,6 +8,9 @@ A write takes four locks, in this order. Of these, a read takes only the second.
 | the handle's lock | `_try_transaction` | keeps another thread, such as one that forks, from closing the file |
 | the advisory lock | `_begin` | queues the processes; a retry bypasses it |
 | SQLite's write lock | `_begin` | makes the transaction atomic |
+
+After some transactions, `_checkpointer` runs a SQLite checkpoint, which copies the commits from the -wal file into the
+database file. It does so only if an application shares the file.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ class _Transaction(Generic[T]):
     Attributes:
         work: What to do between BEGIN and COMMIT. A retry calls it again.
         writes: Whether it needs the write locks.
-        checkpoint_occasion: Which of the checkpointer's intervals and rules applies to it.
+        checkpoint_occasion: Whether it is a read, a claim or another write, which decides if a checkpoint follows it.
     """
 
     work: Callable[[sqlite3.Connection], T]
@@ -72,6 +75,7 @@ class SQLiteConnection:
         try:
             if all(is_read(request) for request in requests):
                 return self._read(partial(self._execute_requests, requests, limit_s=None), deadline_s)
+            # A claim is checkpointed more eagerly than other writes, because its job may be about to copy the file.
             occasion: Occasion = "claim" if ClaimRequest in map(type, requests) else "write"
             while remaining := requests[len(responses) :]:
                 work = partial(self._execute_requests, remaining, limit_s=MAX_WRITE_TRANSACTION_S)
@@ -114,7 +118,8 @@ class SQLiteConnection:
         except sqlite3.Error as error:
             if not (is_locked(error) or needs_reopening(error)):
                 raise
-        # The advisory lock goes to an arbitrary process. Retries bypass it, which favors the longest waiter.
+        # Retry without the advisory lock, which goes to an arbitrary process. The retry delays then decide who is next,
+        # and the writer that has waited longest retries most often.
         retry = partial(self._try_transaction, transaction, use_advisory_lock=False)
         return _locking.retry_while_locked(retry, waiting_since_s=started_s, deadline_s=deadline_s)
 
@@ -192,6 +197,8 @@ class SQLiteConnection:
                 file.db.execute("ROLLBACK")
             _locking.release_advisory_lock(file.wal_fd)
         else:
-            with suppress(sqlite3.Error):  # Closing keeps the write lock for as long as a traceback holds a cursor.
+            # Roll back first, to release the write lock. SQLite postpones closing a connection, and keeps its locks,
+            # for as long as a traceback refers to one of its cursors.
+            with suppress(sqlite3.Error):
                 file.db.execute("ROLLBACK")
             self._handle.close()

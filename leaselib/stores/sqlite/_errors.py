@@ -68,8 +68,8 @@ def is_full(error: BaseException) -> bool:
 def needs_reopening(error: BaseException) -> bool:
     """Return whether SQLite has refused to reload the schema after a change by the application.
 
-    With `trusted_schema` off, older versions reject the `json_valid()` constraint of Django's JSONField. A new
-    connection loads the schema before it sets that pragma.
+    With `trusted_schema` off, older versions of SQLite reject the `json_valid()` constraint of Django's JSONField.
+    Reopening the file solves this, because a new connection loads the schema before it turns that pragma off.
     """
     return str(error).startswith("malformed database schema") and "unsafe use of" in str(error)
 

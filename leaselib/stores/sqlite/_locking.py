@@ -39,7 +39,8 @@ ADVISORY_SPIN_S = 0.0003
 ADVISORY_SLEEP_S = 0.002
 ADVISORY_TIMEOUT_S = 0.1
 
-# The bounds for the upper limit of the random delay between attempts to get SQLite's lock.
+# Between tries to get SQLite's lock, a writer sleeps for a random time up to a limit. The longer the writer has waited,
+# the lower the limit, which falls from the maximum to the minimum.
 MIN_RETRY_DELAY_S = 0.001
 MAX_RETRY_DELAY_S = 0.020
 
@@ -121,7 +122,8 @@ def retry_while_locked(operation: Callable[[], T], *, waiting_since_s: float, de
         return retrying(operation)
     except sqlite3.Error as error:
         if is_locked(error):
-            # A handler may have abandoned a connection in mid-transaction. Only the garbage collector can close it.
+            # A handler may have abandoned a connection in mid-transaction. Only the garbage collector can close it, so
+            # collect now. This call still fails, but the next one may find the lock free.
             gc.collect()
         raise
 

@@ -29,7 +29,7 @@ def reindex_batch(db: sqlite3.Connection | sqlite3.Cursor, namespace: str | None
         try:
             expected = _codec.encode_indexes(validate_metadata(json.loads(metadata_json.decode())))
         except DECODE_ERRORS as error:
-            jobs.append(IndexedJob(job, problem=str(error)))  # It keeps its entries, so that an operator can find it.
+            jobs.append(IndexedJob(job, problem=str(error)))  # It stays indexed, so that an operator can find it.
             continue
         if tuple(stored) != expected:
             db.execute(_queries.UPDATE_JOB_INDEXES, (*expected, row_id))
@@ -38,7 +38,7 @@ def reindex_batch(db: sqlite3.Connection | sqlite3.Cursor, namespace: str | None
 
 
 def reindex_all(db: sqlite3.Connection | sqlite3.Cursor) -> None:
-    """Reindex every job of the file in the open transaction. Malformed jobs are left to their own requests."""
+    """Reindex every job of the file in the open transaction. Skip malformed jobs, which report errors when read."""
     batch = IndexedBatch([], last_id=0)
     while (batch := reindex_batch(db, None, batch.last_id)).jobs:
         pass
