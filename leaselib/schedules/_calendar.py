@@ -74,7 +74,7 @@ def _format_value(name: str, value: Any) -> str:
     text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
     text = re.sub(" ?([-,/]) ?", r"\1", text)  # Remove the spaces around separators.
     text = _WEEKDAY_STEP.sub(_list_weekdays, text)  # Older instances read the stored text, and know no such steps.
-    if name == "weekday":  # Every day matches, whichever the week begins with.
+    if name == "weekday":  # Accept `*/1`. Unlike other steps, it does not depend on which day starts the week.
         text = ",".join("*" if item == "*/1" else item for item in text.split(","))
     if not re.fullmatch("[-a-z0-9*,/#]+", text):
         raise _field_error(name, value)
@@ -82,7 +82,7 @@ def _format_value(name: str, value: Any) -> str:
 
 
 def _list_weekdays(step: re.Match[str]) -> str:
-    """Write a range with a step, such as `mon-fri/2`, as a list."""
+    """Write a range with a step, such as `mon-fri/2`, as a list. Keep the ambiguous `mon-mon/2`, to fail later."""
     first, last = _WEEKDAY_NAMES.index(step[1]), _WEEKDAY_NAMES.index(step[2])
     days = range(first, first + (last - first) % 7 + 1, int(step[3]))
     return step[0] if first == last else ",".join(_WEEKDAY_NAMES[day % 7] for day in days)
@@ -92,7 +92,7 @@ def _format_item(item: Any) -> str:
     if isinstance(item, str):
         return item
     if isinstance(item, bool) or abs(operator.index(item)) > 10**9:
-        raise TypeError
+        raise TypeError  # The caller reports an invalid value. For a huge number, `str()` could raise ValueError.
     return str(operator.index(item))
 
 
@@ -127,7 +127,11 @@ def parse_fields(text: str) -> CronFields:
 
 
 def _with_defaults(given: dict[str, str]) -> dict[str, str]:
-    """Give the fields that are finer than all given ones their minimum. The others match any value."""
+    """Give the fields that are finer than all given ones their minimum. The others match any value.
+
+    So `month=3` means 00:00:00 on 1 March. `weekday` and `week` get no minimum, because that date would have to match
+    them too. But if `week` is given without a day or a time, the schedule is due on that week's Monday.
+    """
     columns = dict.fromkeys(FIELDS, "*") | given
     for name, field in FIELDS.items():
         if name in given:

@@ -14,20 +14,20 @@ _SPLIT_FIELD = rf"(?:[*0-9]|{_NAME})(?: [-,/#] ?|[-,/#] )(?:[0-9]|{_NAME})|(?:{_
 _REGION = "Africa|America|Antarctica|Asia|Atlantic|Australia|Etc|Europe|Indian|Pacific"
 _SUNDAY_IS_1 = "where Sunday is 1. Write weekdays by name and omit the year"
 
-# Patterns and their messages, each below an example. A pattern's group is inserted into its message.
+# Patterns and their messages, each below its examples. A pattern's group is inserted into its message.
 _MISTAKES = {
-    # cron(0 6 * * ? *)
+    # `cron(0 6 * * ? *)`, `0 6 ? * MON *` or `0 6 * * ? *`
     r"cron\(.*|(?:\S+ ){2}\?(?: \S+){3}|(?:\S+ ){4}\? \S+": f"this is AWS syntax, {_SUNDAY_IS_1}",
-    # 0 0 6 ? * 2
+    # `0 0 6 ? * 2`, `0 0 6 ? * MON *` or `0 0 6 * * ? *`. The digits in `FRI#2`, `*/2` and `L5` do not count.
     r"(?:\S+ ){3}\? \S+ (?:\S*(?<![#/L])[0-9]\S*|\S+ \S+)|(?:\S+ ){5}\? \S+": f"this is Quartz syntax, {_SUNDAY_IS_1}",
-    # @every 5m
+    # `@every 5m`, `rate(5 minutes)`, `PT5M` or `5 min`
     r"(?:@?every|rate|PT).*|[0-9.]+ ?[a-z]+": "this is an interval",
     r"@reboot": "this is not a time; call the function where your program starts",
-    # Mon..Fri 06:00
+    # `Mon..Fri 06:00`, `*-*-01` or `daily`
     r".*(?:[0-9]:[0-9]|\.\.|\*-\*).*|[a-z]+ly": "this is systemd calendar syntax",
-    # 0 6 * * * # daily
+    # `0 6 * * * # daily` or `0 6 * * * // daily`, but not the `#2` in `0 6 * * FRI #2`
     r"(?:.*? )?((?:#(?! ?[1-5]$)|//).*)": "{!r:.50} is a comment; remove it",
-    # - cron: 0 6 * * *
+    # `- cron: 0 6 * * *` or `> 0 6 * * *`
     r"((?:\W )?\w+:|[^\w*@?]+) .*": "{!r:.50} precedes the fields; remove it",
     # 0 6 * * * Europe/Paris
     rf"(?:\S+ ){{5,6}}((?:{_REGION})/\S+|UTC|GMT)": "{!r:.50} is a time zone",

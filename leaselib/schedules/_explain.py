@@ -94,7 +94,8 @@ def _explain_dates(fields: CronFields) -> str:
         conditions.append(_explain_weekdays(fields))
     if fields.days != ALL_DAYS:
         conditions.append(_explain_days_of_month(fields))
-    if not conditions or (fields.either_day and len(conditions) == 1):  # Then the other field matches every day.
+    # If either day field is enough and only one is restricted, the unrestricted one matches every day.
+    if not conditions or (fields.either_day and len(conditions) == 1):
         text = "every day"
     else:
         conjunction = ", and also " if fields.either_day else ", if it is "

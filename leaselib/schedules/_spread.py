@@ -26,7 +26,8 @@ def first_slot_ms(key: object, interval_ms: int, not_before_ms: int) -> int:
 def _encode_key(key: object) -> bytes:
     """Encode a key as its text, so that an ID gives the same slots whether it comes from a URL or from a database.
 
-    An enum counts as its value, because its `str()` depends on the version of Python.
+    Do not call `str()` on a str or an int. For an enum that inherits from one, the result depends on the version of
+    Python, whereas this function encodes the enum's value.
     """
     if isinstance(key, str) and key:
         return key.encode(errors="backslashreplace")

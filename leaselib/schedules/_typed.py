@@ -42,8 +42,8 @@ def parse_typed_schedule(text: str) -> Schedule:
     """
     text = " ".join(clean_text(text).split())
     if text.startswith(("cron ", "at ")) or " until " in text or " from " in text:
-        return parse_schedule(text)
-    with suppress(ConfigurationError):
+        return parse_schedule(text)  # The text can only be a description, so report this parser's error.
+    with suppress(ConfigurationError):  # Other text may be a description too, such as `every 5 min`.
         return parse_schedule(text)
     if _looks_like_interval(text):
         return parse_interval(text)
@@ -63,5 +63,6 @@ def _looks_like_interval(text: str) -> bool:
         parse_duration(text)
     except ParseError as error:
         # A specific cause, such as an unknown unit, is more useful than a complaint about the number of cron fields.
+        # An error without a message has no such cause. Oversized text, or more than two words, is treated as cron text.
         return bool(str(error)) and len(text) <= MAX_TEXT_LENGTH and len(text.split()) <= 2
     return True

@@ -40,11 +40,11 @@ def _expression_warnings(schedule: Cron) -> list[str]:
 
 
 def _short_month_warnings(schedule: Cron) -> list[str]:
-    """Warn if some months have none of the days. February alone, as in `0 0 29 2 *`, asks for leap years."""
+    """Warn if some months have none of the days."""
     fields = schedule._fields
     if fields.last_day or fields.either_day:
         return []  # The last day or a weekday matches in every month.
-    if len(fields.months) == 1:
+    if len(fields.months) == 1:  # `0 0 29 2 *` asks for leap years, and `Cron` rejects dates that never exist.
         return []
     short = []
     for month in fields.months:
@@ -89,7 +89,10 @@ def _step_advice(columns: dict[str, str]) -> Iterator[str]:
 
 
 def _count_forgotten_fields(columns: list[str]) -> int:
-    """Count the leading stars. Before a range of times, such as `9-17`, they are deliberate."""
+    """Count the leading stars that were probably meant as zeros, as in `* 6 * * *` for `0 6 * * *`.
+
+    Before a range of times, such as `9-17`, the stars are deliberate.
+    """
     for count, column in enumerate(columns):
         if column not in ("*", "?"):
             is_time_range = "-" in column and count < len(columns) - _DATE_COLUMNS
@@ -111,7 +114,11 @@ def _wants_both_days(fields: CronFields) -> bool:
 
 
 def _has_seconds_last(columns: list[str]) -> bool:
-    """Return whether six fields are unusual as they stand, and plausible in croniter's order."""
+    """Return whether six fields were probably written for croniter, which expects the seconds last.
+
+    For example, `0 6 * * * 0` means 06:00 daily in croniter, but minute 6 of every hour on Sundays here. In contrast,
+    `0 0 6 * * 0` is an ordinary way to write 06:00 on Sundays, because it starts with second 0 and names an hour.
+    """
     first, _, hour, *_, last = columns
     if first == "*" and last.isdecimal():  # As it stands, this is due every second, on one weekday.
         is_unusual = True
