@@ -1,4 +1,7 @@
-"""The Prometheus counters and histograms that are updated from a scheduler's events."""
+"""The Prometheus counters and histograms that are updated from a scheduler's events.
+
+In this module, `label` is a value of the label `job_name`: the name of a job in code, or of a stored job's handler.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from leaselib._util import clock
 JobMetric = TypeVar("JobMetric", Counter, Histogram)
 
 BAD_ENDING_RETENTION_MS = 900_000
-"""How long the series of a removed job outlast its last bad ending, so that alerts still see it."""
+"""How long the series of a removed job are kept after a run has failed or was interrupted, so that alerts see it."""
 _BUCKETS_S = (0.1, 0.5, 1, 2, 5, 15, 60, 300, 900, 3600, 14400)
 _MIN_LABELS_TO_PRUNE = 1_000
 
@@ -45,14 +48,14 @@ class EventMetrics(Collector):
         self._scheduler = scheduler
         self._lock = threading.Lock()
         self._series: dict[str, set[tuple[Counter | Histogram, tuple[str, ...]]]] = {}
-        self._handlers: set[str] = set()
+        self._handlers: set[str] = set()  # These labels are not in `scheduler.jobs`, but their series must stay.
         self._keep_until_ms: dict[str, int] = {}
         self._prune_at = _MIN_LABELS_TO_PRUNE
 
         registry.register(self)
         for reason in ("unreachable", "permanent", "malformed", "reset", "locked"):
             self._store_errors.labels(reason)
-        self._follow_jobs()
+        self._sync_series()
         scheduler.on("store_error", self._on_store_error)
         for name in ("start", "skip", "lost", "success", "failed", "interrupted"):
             scheduler.on(name, self._on_job_event)
@@ -63,10 +66,11 @@ class EventMetrics(Collector):
 
     def collect(self) -> Iterable[Metric]:
         """Return the metric families of the current jobs."""
-        self._follow_jobs()
+        self._sync_series()
         return [family for metric in self._metrics for family in metric.collect()]
 
-    def _follow_jobs(self) -> None:
+    def _sync_series(self) -> None:
+        """Create the series of new jobs, drop those of removed jobs, and set the size at which to prune again."""
         jobs = set(self._scheduler.jobs)
         with self._lock:
             for job in jobs - self._series.keys():
@@ -106,7 +110,7 @@ class EventMetrics(Collector):
                 self._initialize(label)
             self._count(event, label)
         if len(self._series) > self._prune_at:  # Memory must stay bounded even if nothing scrapes.
-            self._follow_jobs()
+            self._sync_series()
 
     def _count(self, event: Event, label: str) -> None:
         if event.name == "start":

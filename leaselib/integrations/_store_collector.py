@@ -30,8 +30,11 @@ class StoreCollector(Collector):
 
     - `leaselib_job_last_success_timestamp_seconds`: Time of the last success among the latest 100 runs.
     - `leaselib_job_success_due_timestamp_seconds`: When the next success is expected at the latest: the second slot
-      after the last success, plus that run's duration. It is absent for removed jobs.
-    - `leaselib_job_overdue`, `leaselib_job_blocked`, `leaselib_job_paused`: 1 if the job is in that state.
+      after the last success, plus the time from that success's slot to its end. One run may thus fail or be skipped.
+      The metric is absent for removed and paused jobs.
+    - `leaselib_job_overdue`, `leaselib_job_blocked`, `leaselib_job_paused`: 1 if the job is in that state. A job is
+      overdue if a slot has neither started nor been skipped in time, and blocked if a long run keeps slots from
+      starting.
     - `leaselib_job_failed`: 1 if the run that ended last did not succeed.
     - `leaselib_job_lost_slots`: The job's recorded lost slots if it lost one in the last hour, otherwise 0.
     - `leaselib_job_unfinished_runs`: Runs that are active or awaiting a takeover.

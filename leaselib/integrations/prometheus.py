@@ -42,8 +42,8 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
       running a handler.
     - `leaselib_scheduler_stalled`: 1 if `Health.stalled` is set.
 
-    prometheus_client's multiprocess mode omits `leaselib_store_call_seconds`, `leaselib_scheduler_stalled` and the
-    thread counts of single instances, and keeps the counters of removed jobs.
+    prometheus_client's multiprocess mode omits `leaselib_store_call_seconds`, `leaselib_scheduler_stalled`,
+    `leaselib_workers` and `leaselib_busy_workers`, and keeps the counters of removed jobs.
 
     Args:
         scheduler: The scheduler to observe.
@@ -77,7 +77,7 @@ class _HealthCollector(Collector):
         yield GaugeMetricFamily(
             "leaselib_busy_workers",
             "This instance's threads that are running a handler.",
-            health.attempts_running - health.handlers_hung,
+            health.attempts_running - health.handlers_hung,  # Hung handlers do not count against `max_workers`.
         )
         yield SummaryMetricFamily(
             "leaselib_store_call_seconds",

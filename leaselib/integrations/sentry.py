@@ -79,7 +79,8 @@ def _drop_our_variables(event: Event, _hint: Hint) -> Event:
 
 
 def _drop_variables_of_stack(frames: list[dict[str, Any]]) -> None:
-    is_in_store = False  # A driver that a store has called holds the encoded job.
+    """Strip leaselib's frames, and those of a database driver that a store has called, which hold the encoded job."""
+    is_in_store = False
     for frame in frames:
         module = frame.get("module") or ""
         is_ours = module.startswith("leaselib.")

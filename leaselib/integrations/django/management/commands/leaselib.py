@@ -47,6 +47,7 @@ class Command(BaseCommand):
         arguments = list(map(hide, arguments))
         if arguments[:1] in (["worker"], ["check"]) and not options["skip_checks"]:
             self.check(tags=[_checks.TAG])
+        # These options select the project, so the commands that the output suggests must repeat them.
         repeated = [f"--{name}={options[name]}" for name in ("settings", "pythonpath") if options.get(name)]
         with _output_options(options):
             code = _command.run(
