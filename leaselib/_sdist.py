@@ -46,7 +46,8 @@ class PackageMetadata(egg_info):
     """Give the wheel and the source distribution a description that needs no other file."""
 
     def run(self) -> None:
-        # Start from the file, because one build may run this command several times.
+        # Read the file, not `long_description`. A build may run this command several times, and each run would then
+        # append `DOCUMENTATION` again.
         readme = Path("README.md")
         if readme.exists():  # A vendored copy or a container's build context may omit it.
             self.distribution.metadata.long_description = index_description(readme.read_text("utf-8"))

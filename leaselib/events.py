@@ -31,6 +31,11 @@ EVENT_NAMES: tuple[EventName, ...] = get_args(EventName)
 class Event:
     """Something that happened to a run or an instance.
 
+    The manual's page "Monitoring" says when each event is emitted. `lost` means that this instance lost a run's lease.
+    A lost slot is a `skip` with the reason `missed` (downtime), `late` (a slow claim) or `busy` (as when no thread was
+    free). A `skip` is `superseded` if a newer run had already started or the slot's own run has been purged, and
+    `repeated` if instances have different time zone data.
+
     Attributes:
         name: `start`, `success`, `failed`, `lost`, `interrupted`, `skip`, `rescheduled`, `overdue`, `blocked`,
             `store_error`, `store_ok` or `stopped`.
