@@ -10,7 +10,8 @@ On the server, `70_batch.sql` passes each request to its function. A claim goes 
 in files 30 to 32: load, decide and apply. Heartbeat, finish and release are in `40_leases.sql`.
 
 `_schema` assembles the SQL and explains how to change it, and `_setup` applies it. `_transactions` uses the
-application's own connection, `_reindex` rebuilds the job indexes, and `_diagnostics` checks the server's settings.
+application's own connection, and `_reindex` rebuilds the job indexes. `_diagnostics` checks the server's settings, and
+`_access` checks the privileges.
 
 This package can be imported without psycopg.
 """

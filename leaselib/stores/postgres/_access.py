@@ -53,7 +53,7 @@ class Access:
     Attributes:
         may_create: Whether the role may create the tables, and the schema if that is missing.
         tables: The existing tables that have the names of ours.
-        denied_tables: The tables of jobs and runs on which the role lacks a privilege.
+        denied_tables: The tables on which the role lacks a privilege, except for `namespaces` and `schema_version`.
         grantees: The roles other than the owner that may use both the schema and a table without row-level security.
     """
 
@@ -70,13 +70,16 @@ class Access:
 
 
 def read_access(session: Session, schema: str, deadline: Deadline) -> Access:
-    """Read the catalogs."""
+    """Read the role's privileges and the schema's state from the system catalogs."""
     rows = session.query(_QUERY.format(schema=session.quote_literal(schema)), deadline)
     return Access(**json.loads(rows[0][0]))
 
 
 def check_own_access(access: Access, config: PostgresConfig) -> Finding:
-    """Check that a scheduler could work. A test write shows nothing about an unused store, or about other tables."""
+    """Check that the role may write the store's tables, or create them if they are missing.
+
+    `leaselib check` also tests a write, but that needs an existing store, and updates only the table `namespaces`.
+    """
     if access.is_read_only:
         advice = "No job can start. Use the URL of the primary, with a role that may write."
         return error("access", "the connection is read-only", advice)
@@ -107,7 +110,7 @@ def _check_creation(access: Access, config: PostgresConfig) -> Finding:
 
 
 def check_grants(access: Access, schema: str) -> list[Finding]:
-    """List the roles that were granted the tables, which default privileges do without anyone noticing."""
+    """Report which other roles may use the tables. A database's default privileges can grant that access unnoticed."""
     if not access.has_store or not access.grantees:
         return []
     found = f"the tables are granted to {', '.join(access.grantees)}"

@@ -53,8 +53,8 @@ class PostgresConfig:
         parameters: The connection parameters for libpq, which may include the URL's password.
         password: The store's `password` argument: text, or a function that returns it for each new connection.
         role: The role to assume in each transaction, if any.
-        needs_confirmation: Whether the URL names the schema `public` without `create`. It may have been written for
-            another program, so it opens a store there, but creates none.
+        needs_confirmation: Whether the URL has `schema=public` without `create`. Such a URL may have been copied from
+            another program, such as Prisma. So leaselib opens an existing store in `public`, but does not create one.
     """
 
     namespace: str
@@ -77,7 +77,10 @@ class PostgresConfig:
         )
 
     def has_same_login_as(self, info: ConnectionInfo, role: str | None) -> bool:
-        """Return whether the URL spells out the host, port, database, user and role that an open connection has."""
+        """Return whether an open connection certainly reaches the store's database with the store's user and role.
+
+        The URL must name the connection's host, database and user. The port may also be `PGPORT` or the default.
+        """
         given = {"port": os.environ.get("PGPORT") or "5432", **self.parameters}
         if "hostaddr" in given or "service" in given:  # These can lead to another server than the host's name.
             return False
@@ -169,6 +172,7 @@ def _split_query(query: str) -> tuple[dict[str, str], str]:
         elif pair:
             remaining.append(pair)
 
+    # Refuse a URL that looks like Prisma's. With further options of leaselib, `needs_confirmation` applies instead.
     if options == {"schema": "public"}:
         raise ConfigurationError(UNCONFIRMED_PUBLIC_SCHEMA)
     return options, "&".join(remaining)
@@ -188,6 +192,7 @@ def _parse_libpq_parameters(credentials: str, location: str, query: str) -> dict
     parameters = _DEFAULT_PARAMETERS | {name: str(value) for name, value in parsed.items()}
     parameters["client_encoding"] = "utf8"
     if _may_have_several_hosts(parameters):
+        # The store refuses even reads on a standby, so select the primary, whatever the URL asks for.
         parameters["target_session_attrs"] = "read-write"
     return parameters
 

@@ -58,7 +58,8 @@ class Connector:
     def _fetch_password(self, deadline: Deadline) -> dict[str, str]:
         """Return the libpq parameter for the current value of the `password` argument, if the store has one.
 
-        As in psycopg, each connection calls `str()` on the password, because a subclass may override `__str__`.
+        The password may be a subclass of `str` whose `__str__` returns the value to send. So call `str()` on it for
+        each connection, as psycopg does.
         """
         if self._config.password is None:
             return {}
@@ -77,7 +78,7 @@ class Connector:
 
 
 def _combine(targets: Sequence[Target], errors: Sequence[Error]) -> Error:
-    """Merge the errors of several addresses. The result is permanent only if every address rejected the client."""
+    """Merge the errors of several addresses. If their SQLSTATEs differ, the result is a transient error."""
     messages = dict.fromkeys(str(error) for error in errors)
     combined = OperationalError("; ".join(messages))
     sqlstates = {error.sqlstate for error in errors}
@@ -89,9 +90,10 @@ def _combine(targets: Sequence[Target], errors: Sequence[Error]) -> Error:
 
 
 def _has_every_server_rejected(targets: Sequence[Target], errors: Sequence[Error]) -> bool:
-    """Return whether no server is left that may accept the client once it has started or been promoted.
+    """Return whether every server has rejected the client. An unavailable server might still accept the client later.
 
-    A host's rejection over IPv4 also counts for IPv6, and the reverse, because one of them may never be reachable.
+    A host that rejects the client over IPv4 and is unavailable over IPv6, or the reverse, counts as having rejected it.
+    The host may never be reachable over the other protocol.
     """
     rejected, unavailable = set(), set()
     for target, error in zip(targets, errors, strict=True):
@@ -101,5 +103,6 @@ def _has_every_server_rejected(targets: Sequence[Target], errors: Sequence[Error
             rejected.add((server, is_ipv6))
         else:
             unavailable.add((server, is_ipv6))
-    rejected -= unavailable  # One name can stand for several servers.
+    # One name can stand for several servers. Ignore its rejection if it is also unavailable over the same protocol.
+    rejected -= unavailable
     return all((server, not is_ipv6) in rejected for server, is_ipv6 in unavailable)

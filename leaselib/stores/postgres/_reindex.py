@@ -1,4 +1,4 @@
-"""Rebuild the job indexes of a namespace. Each batch is one transaction."""
+"""Rebuild the job indexes of a namespace with the functions of `16_reindex.sql`. Each batch is one transaction."""
 
 from __future__ import annotations
 
@@ -12,14 +12,15 @@ from leaselib.stores.postgres._config import PostgresConfig
 from leaselib.stores.postgres._schema import quote_identifier
 from leaselib.stores.postgres._session import Session
 
-_BEFORE_FIRST_ENTRY = json.dumps(["", 0, ""])
+_BEFORE_FIRST_ENTRY = json.dumps(["", 0, ""])  # [index_key, time_ms, job], which sorts before every index entry.
 
 
 def reindex(session: Session, config: PostgresConfig, timeout_s: float) -> Iterator[list[IndexedJob]]:
-    """Delete the stale entries, then add the missing ones. Yield the jobs of each batch."""
+    """Delete the stale index entries, then add the missing ones. Yield the jobs of each batch."""
 
     def call(function: str, after: str) -> str:
         arguments = f"{session.quote_literal(config.namespace)}, {session.quote_literal(after)}, {REINDEX_BATCH}"
+        # Override the role's default isolation level: after locking a job, the repair must see its current metadata.
         sql = (
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "
             f"SELECT {quote_identifier(config.schema)}.{function}({arguments})"

@@ -15,6 +15,9 @@ An existing database receives an edit only when `VERSION` increases. To change w
 
 An upgrade drops no function: an instance that was overlooked in a deploy must still be able to finish its runs, which
 would otherwise start again.
+
+PostgreSQL stores a function's body with its comments, and an upgraded schema must equal a new one. So a comment inside
+a body can change only with `VERSION`. The comments above a function can change at any time.
 """
 
 from __future__ import annotations
@@ -39,7 +42,8 @@ UNCONFIRMED_PUBLIC_SCHEMA = (
     "or confirm with schema=public&create=1."
 )
 
-# The migration cannot change the isolation level after this query, so it is set here too.
+# Stop the migration unless the schema `public` already has a store. This check runs before `migrate.sql`, and sets the
+# same isolation level, because PostgreSQL refuses to change the level after a transaction's first query.
 _REQUIRE_STORE_IN_PUBLIC = f"""\
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 DO $confirm$ BEGIN
@@ -93,7 +97,8 @@ def _read_folder(name: str) -> dict[str, str]:
 def migration(schema: str, *, needs_confirmation: bool = False) -> str:
     """Return the statements that bring a schema up to date. They must run in one transaction.
 
-    With `needs_confirmation`, they upgrade a store in the schema `public`, but fail instead of creating one.
+    Pass `needs_confirmation` if the URL has `schema=public` without `create`. The statements then upgrade an existing
+    store, but refuse to create one. `UNCONFIRMED_PUBLIC_SCHEMA` explains why.
     """
     steps = [
         f"IF v_installed_version < {version} THEN\n\n{sql}\nEND IF;  -- End of migration {version}."

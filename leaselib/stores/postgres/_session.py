@@ -3,6 +3,8 @@
 psycopg's `execute` waits indefinitely for a frozen server, and its `connect` cannot time out in under two seconds.
 This module therefore drives psycopg's non-blocking libpq interface. It never cancels a query, because PostgreSQL
 reports a cancelled wait for a synchronous standby as a successful commit.
+
+The session reports each reply with `note_reply`, which extends the deadline inside a `Patience` block (see `Deadline`).
 """
 
 from __future__ import annotations
@@ -31,9 +33,10 @@ _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # Wind
 _OUTCOME_UNKNOWN = "The outcome is unknown, so the request may have been executed."
 _STANDBY_WAIT_FUNCTION = "SyncRepWaitForLSN"
 
-# A TCP reset sent during an outage is lost, and by default the server would keep that session for two hours. If it
-# is sending a large response, it would also keep the batch's locks. A pooler reports a process ID of its own, so the
-# condition leaves its shared sessions unchanged.
+# Make the server notice soon that this client is gone. If the client closes the connection during a network outage, the
+# server never receives the TCP reset, and by default keeps the session for two hours. A server that is sending a large
+# response would also keep the batch's locks.
+# The WHERE clause excludes a pooler's shared sessions: a pooler reports a process ID of its own to the client.
 _DETECT_LOST_CLIENT = (
     "SELECT set_config('tcp_keepalives_idle', '60', false), set_config('tcp_user_timeout', '30s', false) "
     "WHERE pg_backend_pid() = {pid}"
@@ -91,13 +94,14 @@ class Session:
         """
         self._notice_sources.clear()
         sent_ns = clock.SYSTEM.boot_ns()
+        # If the query times out, closing must discard its unsent data. It could otherwise arrive after a later request.
         self._set_reset_on_close(enabled=True)
         self._pgconn.send_query((self._set_role_sql + sql).encode())
         while self._pgconn.flush():
             self._receive(EVENT_READ | EVENT_WRITE, deadline)
         result = self._read_results(deadline)[-1]
         note_reply(sent_ns)
-        self._set_reset_on_close(enabled=False)  # The server logs every reset.
+        self._set_reset_on_close(enabled=False)  # Close an idle session normally, because the server logs every reset.
 
         if _STANDBY_WAIT_FUNCTION in self._notice_sources:
             # The primary has committed, but the commit could be lost in a failover.

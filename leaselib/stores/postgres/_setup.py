@@ -21,7 +21,8 @@ RETRY_DELAY_S = 1.0
 
 def migrate(session: Session, schema: str, deadline: Deadline, *, needs_confirmation: bool = False) -> None:
     """Apply the missing migrations. Retry after a lock conflict while the deadline allows a full attempt."""
-    retry_deadline = Deadline(deadline.left(), is_fixed=True)  # The report of a lock conflict is a reply too.
+    # Each reply from the server may extend `deadline`, even a lock error. So the retries need a fixed one to end.
+    retry_deadline = Deadline(deadline.left(), is_fixed=True)
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_exception(_is_lock_conflict),
         stop=lambda _: retry_deadline.left() < RETRY_DELAY_S + _schema.MIGRATION_LOCK_TIMEOUT_S,
@@ -37,7 +38,10 @@ def _is_lock_conflict(error: BaseException) -> bool:
 
 
 def missing_schema_error(config: PostgresConfig, cause: Error, *, is_unused: bool) -> StoreError:
-    """Build the error for a missing or outdated schema that this store may not migrate."""
+    """Build the error for a missing or outdated schema that this store may not migrate.
+
+    `is_unused` means that the schema is known to have none of leaselib's tables, so no scheduler has used the store.
+    """
     if is_unused and config.create:
         return NotInitializedError(
             f"No scheduler has used {config.display_url} yet: it has no schema {config.schema!r} with leaselib's "
@@ -57,6 +61,8 @@ def schema_command(config: PostgresConfig) -> str:
     url = config.display_url
     if config.schema != _schema.DEFAULT_SCHEMA:
         url += f"?schema={config.schema}"
-    if config.schema == "public":  # On its own, that parameter is refused. Only `create` confirms it.
+    if config.schema == "public":
+        # A URL whose only option is `schema=public` is refused, so add a second one. `create`, with any value, counts
+        # as the user's consent to that schema. If the user has not consented, add `namespace` instead.
         url += f"&namespace={quote(config.namespace)}" if config.needs_confirmation else "&create=0"
     return f"leaselib schema {shlex.quote(url)} --grant ROLE"

@@ -46,7 +46,8 @@ BEGIN
         IF to_regproc('{schema}.execute_batch_{version}') IS NOT NULL THEN
             RETURN;
         END IF;
-        -- The functions are missing, for example because only the tables were restored from a backup.
+        -- The functions are missing, for example because only the tables were restored from a backup. Repeat all
+        -- migrations but the first, because the types that the functions need may be missing too.
         v_installed_version := 1;
     END IF;
 

@@ -1,4 +1,6 @@
 -- Helpers that the other functions share. PostgreSQL inlines the single-expression SQL functions.
+-- `jobs.notes` is the job's metadata, whose keys leaselib/_model/metadata.py describes.
+-- In the source files, a column name in braces is an alias, which _schema.py replaces.
 
 -- Return the current time, which keeps advancing during a transaction.
 CREATE OR REPLACE FUNCTION {schema}.now_ms_8() RETURNS bigint LANGUAGE sql AS $function$
@@ -24,7 +26,12 @@ BEGIN
 END
 $function$;
 
--- Return the columns of a held run whose lease end is about to move, with the lapse noted if the lease has expired.
+-- Return the new `started_ms` and `past` of a run whose lease is about to be renewed or released. This mirrors
+-- `note_lapse` in leaselib/_model/rules/runs.py.
+--
+-- Both stay the same unless the lease has expired. In that case `started_ms` becomes the current time, because it says
+-- since when the lease has been held without a lapse. The attempt's time before the lapse is appended to `past`, unless
+-- the last element already has this attempt's number, from an earlier lapse. `past` keeps at most 20 elements.
 CREATE OR REPLACE FUNCTION {schema}.note_lapse_11(r {schema}.runs, p_now_ms bigint)
 RETURNS TABLE (started_ms bigint, past jsonb) LANGUAGE sql STABLE AS $function$
     SELECT CASE WHEN r.lease_end_ms > p_now_ms THEN r.started_ms ELSE p_now_ms END,
@@ -34,7 +41,8 @@ RETURNS TABLE (started_ms bigint, past jsonb) LANGUAGE sql STABLE AS $function$
         END
 $function$;
 
--- Lock a job's row. A request that writes both a job and a run locks the job first, as every earlier version does.
+-- Lock a job's row. A request that writes both a job and a run locks the job first, to prevent deadlocks.
+-- The functions of every earlier schema version use the same order.
 CREATE OR REPLACE FUNCTION {schema}.lock_job_8(p_namespace text, p_job text) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     PERFORM FROM {schema}.jobs j WHERE j.namespace = p_namespace AND j.job = p_job FOR NO KEY UPDATE;
@@ -51,7 +59,8 @@ BEGIN
 END
 $function$;
 
--- Return whether a run is a rerun, and one of the kept failures belongs to a later slot than the one that it repeats.
+-- Return true if the run is a rerun, and the work of a later slot than the one that it repeats has failed. For example,
+-- if 09:00 and 10:00 have failed, a successful rerun of 09:00 must not clear the job's failed state.
 CREATE OR REPLACE FUNCTION {schema}.has_later_failure_10(p_namespace text, p_job text, p_slot_ms bigint, p_metadata jsonb)
 RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 DECLARE
@@ -65,7 +74,8 @@ BEGIN
 END
 $function$;
 
--- Record the outcome of a run that has just ended in its job's metadata.
+-- Update the job's metadata for a run that has just ended. `failed` says that the job is failing, so a success normally
+-- clears it. `failures` lists the slots of the latest unsuccessful runs, which may still need a rerun after a success.
 CREATE OR REPLACE FUNCTION {schema}.record_end_8(p_namespace text, p_job text, p_slot_ms bigint, p_status text)
 RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE

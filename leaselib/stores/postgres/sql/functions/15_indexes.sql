@@ -1,7 +1,9 @@
--- The job indexes. leaselib/_model/rules/indexes.py is the specification.
+-- The job indexes, which find jobs without reading all of them. leaselib/_model/rules/indexes.py is the specification.
+-- Triggers on `jobs` derive the rows of `job_indexes` from each job's metadata, the column `notes`.
 
--- Return a JSON number as an integer, and NULL for any other value. Malformed metadata must not prevent the migration,
--- or the statement that repairs it. Values of other types sort before or after all numbers.
+-- Return a JSON number as an integer, and NULL for any other value. An error here would let malformed metadata abort
+-- the migration, or the statement that corrects that metadata. BETWEEN also tests the type, because JSON values of
+-- other types sort before or after all numbers.
 CREATE OR REPLACE FUNCTION {schema}.integer_or_null_8(p_value jsonb) RETURNS bigint LANGUAGE sql IMMUTABLE AS $function$
     SELECT CASE WHEN p_value BETWEEN '-1e16' AND '1e16' THEN p_value::bigint END
 $function$;
@@ -87,6 +89,10 @@ BEGIN
 END
 $function$;
 
+-- Update the index entries of a job whose row has changed.
+--
+-- The first branch is a shortcut. A new run of a job in code usually changes at most the keys `due`, `local` and `ran`.
+-- If the job has no pause, those affect only its `overdue` entry.
 CREATE OR REPLACE FUNCTION {schema}.index_changed_job_8() RETURNS trigger LANGUAGE plpgsql AS $function$
 DECLARE
     v_old_ms bigint;
@@ -117,8 +123,9 @@ BEGIN
 END
 $function$;
 
--- Triggers also cover the functions of older versions and an operator's own statements. Creating one blocks writes to
--- `jobs` until the migration commits, so no job is missed.
+-- Create the triggers, and index the existing jobs. Triggers also see the writes of older versions' functions and of an
+-- operator's own statements. Creating a trigger blocks writes to `jobs` until the migration commits, so no job is
+-- missed.
 IF NOT EXISTS (
     SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.jobs') AND tgname = 'index_changed_job'
 ) THEN
@@ -152,7 +159,10 @@ BEGIN
 END
 $function$;
 
+-- Read a page of one index, from the entry (p_min_ms, p_min_name) up to the time p_max_ms.
 -- Return [[[time_ms, job], ...], the number of matches up to p_count_limit].
+--
+-- The indexes `running` and `abandoned` are computed from `runs`, and all their entries have the time 0.
 --
 -- With stale statistics, the planner could prefer to read and sort a whole index. The settings rule that out.
 CREATE OR REPLACE FUNCTION {schema}.find_jobs_9(

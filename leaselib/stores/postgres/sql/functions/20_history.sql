@@ -1,7 +1,12 @@
--- Trimming and purging. A job remembers the ranges of its deleted slots, so that a late claim cannot repeat a run.
+-- Deleting runs and jobs. A claim *trims* a job's oldest runs to limit its history, and an operator *purges* a job's
+-- runs. leaselib/_model/rules/jobs.py is the specification.
+--
+-- A late claim must not repeat a deleted run. So the job's record has the watermark (`floor_ms`), and up to two ranges
+-- that contain all deleted slots (the key `ran` in the metadata, `notes`). The ranges matter if the clock ran ahead and
+-- was set back: the watermark is then in the future, and slots outside the ranges may still start.
 -- Ranges are passed as a flat, sorted array of bounds: {first_ms, last_ms, first_ms, last_ms}.
 
--- Return the ranges that contain every trimmed or purged slot. The trim watermark extends the last stored range.
+-- Return the ranges that contain every trimmed or purged slot. The watermark extends the last stored range.
 CREATE OR REPLACE FUNCTION {schema}.trimmed_ranges_8(p_metadata jsonb, p_floor_ms bigint) RETURNS bigint[]
 LANGUAGE plpgsql IMMUTABLE AS $function$
 DECLARE
@@ -18,6 +23,10 @@ END
 $function$;
 
 -- Add deleted slots, given in ascending order, to the ranges, and store the result in the job's row.
+--
+-- If that makes three ranges, one of the two gaps between them is closed. A gap may come from a clock that jumped
+-- forward, say from 10:00 to 12:00. If that clock is corrected before it shows 14:00, it lands in the gap, where slots
+-- must still be able to run. So a gap is useful until its end plus its width, and the one that is useful longer stays.
 CREATE OR REPLACE FUNCTION {schema}.record_trimmed_8(p_namespace text, p_job text, p_ranges bigint[], p_slots bigint[])
 RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
@@ -50,7 +59,7 @@ BEGIN
 END
 $function$;
 
--- Return the slots of the unsuccessful runs that are not trimmed, however many runs have followed them.
+-- Return the slots of the newest unsuccessful runs, at most p_history_size. Those runs are exempt from trimming.
 CREATE OR REPLACE FUNCTION {schema}.kept_failures_8(p_history_size bigint, p_metadata jsonb)
 RETURNS bigint[] LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
@@ -63,7 +72,11 @@ BEGIN
 END
 $function$;
 
--- Return whether a job without runs can be forgotten: it has no definition or override, and no late claim can arrive.
+-- Return whether a job without runs can be forgotten: it has no definition (the key `since`), no indefinite pause and
+-- no schedule override, and no late claim can arrive.
+--
+-- A claim may be late by `keep`, plus a tolerance for its time in transit. A safety margin is added to that. The job's
+-- `fence` (the last `ctx.fence`) stands in for the time of its last start.
 CREATE OR REPLACE FUNCTION {schema}.forgettable_8(p_job {schema}.jobs) RETURNS boolean LANGUAGE plpgsql AS $function$
 DECLARE
     c_late_tolerance_ms CONSTANT bigint := 10000;
@@ -84,11 +97,13 @@ BEGIN
 END
 $function$;
 
+-- Return whether list_jobs_8 includes the job. A hidden or deleted job has the key `removed`.
 CREATE OR REPLACE FUNCTION {schema}.is_listed_8(p_job {schema}.jobs) RETURNS boolean LANGUAGE sql AS $function$
     SELECT NOT p_job.notes ? 'removed' AND (p_job.kept > 0 OR NOT {schema}.forgettable_8(p_job))
 $function$;
 
 -- Delete a job's ended runs, or all its runs if p_force is true. Return the number of deleted runs.
+-- If these are the job's first deleted runs, the range also includes all earlier slots, so that none of them can start.
 CREATE OR REPLACE FUNCTION {schema}.purge_8(p_namespace text, p_job text, p_force boolean) RETURNS bigint
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -126,6 +141,7 @@ END
 $function$;
 
 -- Return whether a job and all its runs can be deleted without letting a late claim repeat one of them.
+-- Only a stored job has the key `version`. It identifies the job's definition, and a claim for a new run must match it.
 CREATE OR REPLACE FUNCTION {schema}.has_expired_8(p_job {schema}.jobs, p_unfinished {schema}.runs[], p_now_ms bigint)
 RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN

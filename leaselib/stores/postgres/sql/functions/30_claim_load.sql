@@ -1,9 +1,12 @@
--- Claim, step 1 of 3: load the state of the job.
+-- Claim, step 1 of 3: load the state of the job into a snapshot, whose fields tables/0008.sql describes.
+-- 33_claim.sql calls the three steps.
 
 -- Lock a run whose lease has ended, and return whether it is really dead.
 --
--- If another transaction holds the row, such as a handler's after ctx.confirm(), the run counts as alive. The holder
--- may also be a finish that is about to commit, so a claim that has not waited yet fails and is sent again.
+-- If another transaction has locked the row, such as a handler's after ctx.confirm(), the run counts as live. But the
+-- lock holder may also be a finish that is about to commit. So the claim first fails with a lock error, and the client
+-- resends it with a wait for the job's locks, which sets p_has_waited. A resent claim that finds its own run does not
+-- fail, because its decision does not depend on whether that run is dead.
 CREATE OR REPLACE FUNCTION {schema}.lock_dead_run_8(p_run {schema}.runs, p_claim_token text, p_has_waited boolean)
 RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN
@@ -29,7 +32,11 @@ $function$;
 
 -- Build the snapshot for a claim. The cost does not depend on the length of the job's history.
 --
--- If the caller has locked the job's row, also lock the dead runs and clamp leases that end too far ahead.
+-- To detect that a newer slot has started, one newer run that has ended is enough. Of the other unfinished runs, at
+-- most c_max_running are examined. Any further ones might be live, so one more is loaded and is treated as live.
+--
+-- If the caller has locked the job's row, also lock the dead runs and *clamp* the leases: shorten those that end more
+-- than one lease duration from now, which happens when the clock is set back.
 CREATE OR REPLACE FUNCTION {schema}.load_claim_8(
     request {schema}.claim_request_8, p_job_locked boolean, p_has_waited boolean
 ) RETURNS {schema}.claim_snapshot_8 LANGUAGE plpgsql AS $function$

@@ -1,15 +1,17 @@
 -- Claim, step 2 of 3: decide. These functions access no tables. They mirror leaselib/_model/rules/claims.py, which
 -- is the specification. A predicate that returns NULL, because the job has no such metadata, counts as false.
 --
--- A decision is either an outcome that is returned to the client unchanged, or one of these actions:
+-- A decision is either a refusal, such as 'late' or 'gone', or an action. Refusals are returned to the client
+-- unchanged, and `Outcome` in leaselib/_model/enums.py explains each. The actions are:
 --   start_run           start the first attempt of a new run
 --   start_attempt       start the next attempt of a dead run
 --   renew               confirm a claim that won before and was sent again
 --   close_cancelled     end a dead run that was cancelled
 --   close_superseded    end a dead run because a newer run has started
---   close_max_attempts  end a dead run that has no attempts left
+--   close_max_attempts  end a dead run that has used up its attempts
 
--- Return whether this is the last slot of a stored job.
+-- Return whether the claim is for the last slot of a stored job. In this file, "one-off" means any such slot,
+-- whatever the schedule. It does not include jobs in code.
 CREATE OR REPLACE FUNCTION {schema}.is_one_off_8(request {schema}.claim_request_8) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $function$
     SELECT request.version IS NOT NULL AND request.sets_due AND request.next_slot_ms IS NULL
@@ -55,7 +57,7 @@ BEGIN
 END
 $function$;
 
--- Return whether a slot at or below the trim watermark may have had a run. That is normally true of every such slot.
+-- Return whether a slot at or below the watermark may have had a run. That is normally true of every such slot.
 -- If the watermark is in the future, the clock was set back, and only slots inside the trimmed ranges count.
 CREATE OR REPLACE FUNCTION {schema}.may_have_run_8(p_slot_ms bigint, snapshot {schema}.claim_snapshot_8)
 RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
@@ -99,7 +101,7 @@ BEGIN
 END
 $function$;
 
--- Decide a claim for a stored run.
+-- Decide a claim for a slot that has a stored run. 'gone' means that the attempt to take over is not the current one.
 CREATE OR REPLACE FUNCTION {schema}.decide_existing_run_8(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, run {schema}.runs
 ) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
@@ -144,6 +146,7 @@ END
 $function$;
 
 -- Return the unfinished run that keeps a new run from starting, or NULL.
+-- An ordinary slot does not wait for a dead run, because it is meant to replace that run (lease rule 3).
 CREATE OR REPLACE FUNCTION {schema}.find_blocking_run_9(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
 ) RETURNS {schema}.runs LANGUAGE sql IMMUTABLE AS $function$
@@ -155,7 +158,7 @@ CREATE OR REPLACE FUNCTION {schema}.find_blocking_run_9(
     END
 $function$;
 
--- Return whether a slot is on record as lost and has not become due again. Another instance must not run it.
+-- Return whether a slot is listed as lost and has not become due again. Another instance must not run it.
 -- `lost` is stored as [[first_ms, last_ms, ...], ...].
 CREATE OR REPLACE FUNCTION {schema}.was_lost_9(p_slot_ms bigint, p_metadata jsonb, p_horizon_ms bigint)
 RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
@@ -167,6 +170,10 @@ END
 $function$;
 
 -- Decide a claim for a slot that has no stored run.
+--
+-- A lost slot is refused as 'rescheduled', which makes the instance plan the job again and find the slot settled.
+-- A slot whose run may have been deleted is refused as 'superseded'. If overlaps are allowed, a newer run does not
+-- supersede a slot, so that refusal is named 'late' instead.
 CREATE OR REPLACE FUNCTION {schema}.decide_new_run_9(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8
 ) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$
@@ -210,22 +217,27 @@ RETURNS text LANGUAGE sql IMMUTABLE AS $function$
     END
 $function$;
 
--- Return whether a slot came due between a run's slot and the end of its attempt's last lapse. If that run blocks the
--- slot, the slot stays due.
+-- Return whether the run's current attempt has had a lapse, and p_slot_ms came due after the run's slot but no later
+-- than the end of the last lapse. The attempt has had a lapse if the last element of `past` has its number, and
+-- `started_ms` is then the end of the last lapse.
+--
+-- Suppose that the runner of 09:00 freezes, and renews its expired lease at 09:07. Its run now blocks the slot 09:05,
+-- but that is no ordinary overlap. The slot therefore stays due, and the claiming instance settles it.
 CREATE OR REPLACE FUNCTION {schema}.is_lapsed_time_11(p_slot_ms bigint, run {schema}.runs, p_horizon_ms bigint)
 RETURNS boolean LANGUAGE sql STABLE AS $function$
     SELECT p_slot_ms BETWEEN run.slot_ms + 1 AND run.started_ms AND run.started_ms <= p_horizon_ms
         AND run.past -> -1 -> 0 = to_jsonb(run.attempt)
 $function$;
 
--- Return whether a refused slot stays due and is not recorded as skipped.
+-- Return whether a refused slot stays due and is not recorded as skipped. This applies to a one-off, because no later
+-- slot would do its work. The claiming instance then tries again, moves the one-off, or lists the slot as lost.
 CREATE OR REPLACE FUNCTION {schema}.must_wait_9(request {schema}.claim_request_8, p_decision text) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $function$
     SELECT p_decision IN ('overlap', 'paused', 'superseded', 'late') AND {schema}.is_one_off_8(request)
 $function$;
 
--- Return whether a claim that starts no new run moves the job's due time to the next slot. The first claim to find
--- that the due slot was started or skipped does.
+-- Return whether a claim that starts no new run moves the job's due time to the next slot. It does so if it is the
+-- first claim to find that the due slot was started or skipped.
 CREATE OR REPLACE FUNCTION {schema}.moves_due_time_9(
     request {schema}.claim_request_8, p_metadata jsonb, p_decision text
 ) RETURNS boolean LANGUAGE sql IMMUTABLE AS $function$

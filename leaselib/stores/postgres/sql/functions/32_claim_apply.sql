@@ -1,4 +1,7 @@
--- Claim, step 3 of 3: write the decision.
+-- Claim, step 3 of 3: write the decision that 31_claim_decide.sql has made. Start reading at apply_claim_9.
+--
+-- record_due_8 and record_skip_9 write nothing. They return the job's new metadata, whose keys
+-- leaselib/_model/metadata.py describes. An attempt's *fence* is its `ctx.fence`, which increases with every attempt.
 
 -- Return the metadata with the due time moved past the claimed slot. A stored job expires after its last slot.
 CREATE OR REPLACE FUNCTION {schema}.record_due_8(request {schema}.claim_request_8, p_metadata jsonb, p_now_ms bigint)
@@ -13,9 +16,14 @@ $function$;
 
 -- Update the job's row for a new run and return the run's fence. Return NULL if the snapshot is out of date.
 --
--- Every start, every purge and every change of the metadata creates a new version of the row. If the loaded version is
--- still the latest, the definition is therefore current, the run request pending and the job not paused. A fence is at
--- least the current time, so that fences keep increasing after data loss.
+-- The update succeeds only if the row has not been written since the snapshot was loaded. Every start, purge and change
+-- of the metadata writes the row. So the decision still holds: the job has not been paused or redefined, and no other
+-- claim has used the run request. A fence is at least the current time, so that fences keep increasing after data loss.
+--
+-- Among the changes to the metadata:
+--   removed     is deleted, because the claim shows that some instance still has the job, which must not stay hidden
+--   request:ID  gets this run's slot as its element 1, which marks the run request as used
+--   local       gets this slot and its local time, unless the stored slot is at least as new and not beyond the horizon
 CREATE OR REPLACE FUNCTION {schema}.record_start_8(request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8)
 RETURNS bigint LANGUAGE plpgsql AS $function$
 DECLARE
@@ -105,10 +113,12 @@ BEGIN
 END
 $function$;
 
--- Store the metadata of a claim that starts no new run. Write nothing and return false if the snapshot is out of date.
+-- Try to store the metadata of a claim that starts no new run. Write nothing and return false if the snapshot is out of
+-- date.
 --
--- Do not wait for the job's lock. Its holder is usually recording the same skip or starting a run. Otherwise the slot
--- stays due until the next claim.
+-- If another transaction has locked the job's row, do not wait: write nothing, but return true if the snapshot is
+-- current. The lock holder is usually recording the same skip or starting a run. If it does neither, the slot stays due
+-- until the next claim.
 CREATE OR REPLACE FUNCTION {schema}.try_store_metadata_8(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_metadata jsonb
 ) RETURNS boolean LANGUAGE plpgsql AS $function$
@@ -128,8 +138,11 @@ BEGIN
 END
 $function$;
 
--- Return the metadata with a refused slot recorded, and how many slots in a row have been skipped.
--- The latest reason for a slot replaces an earlier one. 'overlap' is final, because it rules out a catch-up.
+-- Return the metadata with `skipped` set to [the refused slot, the reason, how many slots in a row were skipped].
+-- Nothing is recorded for a manual run, for a job that has never run, or for a slot before the recorded one.
+--
+-- A later reason for the same slot replaces an earlier one, except for 'overlap'. That reason shows that the slot was
+-- not missed, and must stay so that a catch-up of the slot is refused.
 CREATE OR REPLACE FUNCTION {schema}.record_skip_9(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_reason text
 ) RETURNS jsonb LANGUAGE plpgsql STABLE AS $function$
@@ -159,6 +172,12 @@ END
 $function$;
 
 -- Write a decision and return the response (see claim_9). Write nothing and return NULL if the snapshot is out of date.
+--
+-- 1. Unless a new run starts, record the skip and move the due time, where those apply. Do neither if the slot came due
+--    before the blocking run renewed its expired lease (is_lapsed_time_11): the claiming instance settles such a slot.
+-- 2. Carry out the action, or choose the run to report with the refusal. The action 'renew' answers a claim that has
+--    already won, and that the client has resent because the first response was lost.
+-- 3. End the dead runs that this claim supersedes.
 CREATE OR REPLACE FUNCTION {schema}.apply_claim_9(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, p_decision text
 ) RETURNS json LANGUAGE plpgsql AS $function$

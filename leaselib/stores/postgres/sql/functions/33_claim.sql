@@ -1,4 +1,5 @@
--- The claim itself, which repeats the three steps until its snapshot is current.
+-- The claim itself. It loads a snapshot of the job, decides, and applies the decision (files 30 to 32). If the snapshot
+-- turns out to be out of date, it repeats these steps.
 
 -- Return whether a decision may be applied only with a snapshot that was loaded under the job's lock.
 CREATE OR REPLACE FUNCTION {schema}.needs_job_lock_8(snapshot {schema}.claim_snapshot_8, p_decision text)
@@ -20,12 +21,13 @@ $function$;
 
 -- Claim a run or its next attempt. Return [outcome, now_ms, slots of the superseded runs, run].
 --
--- For the outcome 'overlap', `run` is the blocking run. For a new run it is just the fence, because the client knows
--- the other fields. It is null if there is no run.
+-- For the outcome 'overlap', `run` is the blocking run. For a new run it is just the run's `ctx.fence`, because the
+-- client knows the other fields. It is null if there is no run.
 --
--- Pass 1 takes no lock, so a refused claim never waits. If its snapshot turns out to be out of date, it has usually
--- lost to another claim, and pass 2 finds that without a lock. Later passes hold the job's lock, and a decision that
--- needs the lock skips the unlocked retry. Pass 4 is needed only if the job's row was created concurrently.
+-- Pass 1 loads its snapshot without a lock, so a claim that is refused normally does not wait. If the snapshot turns
+-- out to be out of date, another claim has usually won the slot. So pass 2 also loads without a lock, to find that run.
+-- The job is locked for all further passes after pass 2, or already after pass 1 if needs_job_lock_8 demands it.
+-- Pass 4 is needed only if the job's row was created concurrently.
 --
 -- `p_has_waited` says that this request has already waited for the job's locks once. See lock_dead_run_8.
 -- With `p_nowait`, a claim that needs the job's lock fails at once if another transaction holds it.

@@ -1,8 +1,12 @@
 -- Operations on a claimed run. An attempt holds its run while its token is current, the status is 'running' and the
 -- lease has not been released. It still holds an expired run until another attempt takes over.
+-- leaselib/_model/rules/runs.py is the specification.
+--
+-- To prevent deadlocks, a function that is going to change both the job's row and the run locks the job first.
 -- In the source files, a column name in braces is one of the aliases in _schema.py.
 
 -- Renew the lease. Return whether it was renewed, or the cancel request if it was renewed and the run is cancelled.
+-- If the lease had expired, note_lapse_11 records the lapse in `started_ms` and `past`.
 CREATE OR REPLACE FUNCTION {schema}.heartbeat_8(
     p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_lease_ms bigint, p_checkpoint text
 ) RETURNS json LANGUAGE plpgsql AS $function$
@@ -24,6 +28,9 @@ $function$;
 -- End the run. Return whether the finish was accepted, now or when it was first sent.
 --
 -- A success that follows a success neither writes nor locks the job's row, and nor does a finish that is refused.
+--
+-- A resent finish locks the run in order to wait for a synchronous standby, as a write does. Otherwise it could confirm
+-- an outcome that the standby has not received, and that a failover would lose.
 CREATE OR REPLACE FUNCTION {schema}.finish_8(
     p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_status text, p_error text, p_payload text
 ) RETURNS boolean LANGUAGE plpgsql AS $function$
@@ -58,6 +65,7 @@ END
 $function$;
 
 -- Hand the run over. Return whether the release was accepted, now or when it was first sent.
+-- A cancelled run fails instead, and is not marked as released. If that release is resent, it returns false.
 CREATE OR REPLACE FUNCTION {schema}.release_8(
     p_namespace text, p_job text, p_slot_ms bigint, p_token text, p_checkpoint text
 ) RETURNS boolean LANGUAGE plpgsql AS $function$
@@ -96,6 +104,7 @@ END
 $function$;
 
 -- Store a cancel request for the runner's next heartbeat, or end the run if it is dead. Return whether it was running.
+-- Only ending the run changes the job's row, so the job is locked only if the run is dead.
 CREATE OR REPLACE FUNCTION {schema}.cancel_8(
     p_namespace text, p_job text, p_slot_ms bigint, p_cancel_request text, p_now_ms bigint
 ) RETURNS boolean LANGUAGE plpgsql AS $function$

@@ -1,4 +1,5 @@
--- Job metadata, and the entries of the metadata table `board`.
+-- Two kinds of data that clients write directly: a job's metadata, which is the JSON object in `jobs.notes`, and the
+-- entry table `board`, which holds data such as the audit log and presence reports.
 
 -- Return whether the metadata has these values. A null value requires its key to be absent.
 CREATE OR REPLACE FUNCTION {schema}.has_expected_values_8(p_metadata jsonb, p_expected jsonb) RETURNS boolean
@@ -9,6 +10,9 @@ END
 $function$;
 
 -- Merge p_changes into a job's metadata, and return whether it had the expected values. A null value removes its key.
+--
+-- A job without a row counts as having empty metadata. So the row may be created only if empty metadata satisfies
+-- p_expected. Otherwise only an existing row can match.
 --
 -- After waiting for a concurrent writer, both statements evaluate their condition again on that writer's row.
 CREATE OR REPLACE FUNCTION {schema}.update_metadata_8(p_namespace text, p_job text, p_changes jsonb, p_expected jsonb)
@@ -30,7 +34,10 @@ END
 $function$;
 
 -- Delete all but the newest p_keep entries of a kind. Recent entries are always kept, because some instances may not
--- have read them yet. Entries that a concurrent transaction deletes are left to it, since it may stay open for long.
+-- have read them yet.
+--
+-- Skip the entries that another transaction has locked, as when it is deleting them too. That may be an application's
+-- own transaction (`connection=`), which can stay open for long.
 CREATE OR REPLACE FUNCTION {schema}.trim_entries_8(p_namespace text, p_kind text, p_keep integer, p_now_ms bigint)
 RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE

@@ -1,6 +1,12 @@
 -- The entry point for clients. A request is a JSON array: [operation, arguments...]. See postgres/_codec.py.
 
 -- Execute one request and return its response as JSON text. See claim_9 for p_has_waited and p_nowait.
+--
+-- Some operations are sent under former names: 'Steer' updates a job's metadata, 'Look' scans for expired leases,
+-- 'Glances' reads the states of jobs, 'Post' writes an entry, and 'Board' lists entries.
+--
+-- With p_nowait, the operations that begin by locking the job fail at once if it is locked. Claims make that check
+-- themselves. A finish, release or cancel needs the job's lock only in some cases, and relies on lock_timeout.
 CREATE OR REPLACE FUNCTION {schema}.execute_request_9(
     p_namespace text, request jsonb, p_now_ms bigint, p_has_waited boolean, p_nowait boolean
 ) RETURNS text LANGUAGE plpgsql AS $function$
@@ -110,10 +116,16 @@ $function$;
 --
 -- With p_read_only, a missing namespace is not created.
 --
--- The client first passes p_wait_ms = 0, so that one locked job cannot delay the others. If a job stays locked for
--- longer than a typical commit, its request and its later requests fail with lock_not_available, and the rest of the
--- batch waits for no job. The client then sends those requests again with a positive p_wait_ms, which is how long the
--- first one waits.
+-- One locked job must not delay the others, so the client sends a batch in two stages:
+-- 1. With p_wait_ms = 0, a request waits for a lock for only 5 ms, enough for a typical commit. After that, the request
+--    and the job's later requests fail with lock_not_available. The rest of the batch then either does not wait for
+--    locks (p_nowait), or waits for 1 ms, which is the shortest lock_timeout.
+-- 2. The client resends the failed requests with a positive p_wait_ms. The first request of such a batch waits that
+--    long for its job's locks.
+--
+-- The planner settings make each statement reuse one plan, which prefers indexes whatever the statistics say.
+-- A weaker synchronous_commit is raised to 'on' for this transaction, because a crash or a failover could otherwise
+-- lose a confirmed claim, and its run would start again.
 CREATE OR REPLACE FUNCTION {schema}.execute_batch_11(
     p_namespace text, p_requests jsonb, p_read_only boolean, p_wait_ms integer
 ) RETURNS text LANGUAGE plpgsql
@@ -200,7 +212,8 @@ BEGIN
 END
 $function$;
 
--- Create a namespace and return its epoch. If another instance is creating it, wait and return that instance's epoch.
+-- Create a namespace and return its *epoch*, a unique ID by which instances notice that the data has been replaced.
+-- If another instance is creating the namespace, wait and return that instance's epoch.
 CREATE OR REPLACE FUNCTION {schema}.create_namespace_8(p_namespace text) RETURNS text
 LANGUAGE sql SET lock_timeout = '1s' AS $function$
     INSERT INTO {schema}.namespaces AS n (namespace, epoch)

@@ -1,4 +1,5 @@
 -- Functions that run in the application's own transaction, so that its writes and leaselib's commit together.
+-- They do not pass through execute_batch_11, so they repeat the planner settings that they need from it.
 
 -- Detect a vanished client within 30 seconds instead of the default two hours, until the transaction ends. The run
 -- cannot be taken over while the transaction is open.
@@ -60,8 +61,13 @@ $function$;
 
 -- Execute one request with the caller's lock timeout and durability settings, and return [response].
 --
--- Do nothing and return NULL unless the namespace has the epoch p_epoch, which shows that this is the right database.
--- The namespace is not created here, because all other jobs would have to wait for the caller's transaction.
+-- p_epoch is the namespace's unique ID, as read on the store's own connection. If the namespace has another epoch here,
+-- or is missing, this may be the wrong database, so do nothing and return NULL. The namespace is not created here,
+-- because all other jobs would have to wait for the caller's transaction.
+--
+-- There is one exception. A transaction with a single snapshot cannot see a namespace that was created later. So if the
+-- namespace is missing, but p_epoch is at least as new as such a transaction, execute the request. An epoch has the
+-- form '<creation time in ms>-<random hex>'.
 CREATE OR REPLACE FUNCTION {schema}.execute_in_transaction_9(p_namespace text, p_epoch text, p_request jsonb)
 RETURNS text LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp

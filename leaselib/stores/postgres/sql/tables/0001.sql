@@ -17,12 +17,13 @@ CREATE TABLE {schema}.namespaces (
     epoch text NOT NULL
 );
 
--- One row per job. Its row lock serializes the job's claims.
+-- One row per job, with the job's record. Its row lock serializes the job's claims.
+-- Here and in `runs`, the fillfactor reserves space in each page for the new row versions that updates create.
 CREATE TABLE {schema}.jobs (
     namespace text COLLATE "C" NOT NULL,
     job text COLLATE "C" NOT NULL,
-    fence bigint NOT NULL,  -- The most recently issued fence.
-    floor_ms bigint,        -- The trim watermark: the highest slot ever trimmed or purged.
+    fence bigint NOT NULL,  -- The last `ctx.fence` given to an attempt, or 0 if the job has never run.
+    floor_ms bigint,        -- The watermark: the highest slot ever trimmed or purged.
     kept bigint NOT NULL,   -- The number of rows that the job has in `runs`.
     PRIMARY KEY (namespace, job)
 ) WITH (fillfactor = 50);
@@ -41,7 +42,7 @@ CREATE TABLE {schema}.runs (
     lease_ms bigint NOT NULL,
     lease_end_ms bigint NOT NULL,
     released boolean NOT NULL,
-    reason text COLLATE "C" NOT NULL,
+    reason text COLLATE "C" NOT NULL,  -- Why the latest attempt started, such as 'scheduled' or 'takeover'.
     started_ms bigint NOT NULL,
     ended_ms bigint,
     error text COLLATE "C",       -- Holds the cancel request, if any, while the run is running.

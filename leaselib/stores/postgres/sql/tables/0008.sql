@@ -1,4 +1,6 @@
--- New tables. They exist already only when this migration is repeated as a repair.
+-- The tables and types of version 8. They may already exist, because migrate.sql repeats this migration if the
+-- functions are missing. In a new installation (version 0), an existing table belongs to another application, so
+-- CREATE TABLE runs anyway, in order to fail.
 
 -- The job indexes, which triggers derive from `jobs` (see 15_indexes.sql). Keeping them out of `jobs` lets a claim
 -- update that table without touching an index (a HOT update). With a single index, stale statistics cannot make the
@@ -18,8 +20,9 @@ IF v_installed_version = 0 OR to_regclass('{schema}.job_indexes') IS NULL THEN
     );
 END IF;
 
--- The inputs of the runs that have one. Adding a column to `runs` would have to wait for handlers' transactions, and
--- every heartbeat would copy the input.
+-- A run's input is what its takeover needs to know, such as a stored job's definition or the slot that a rerun repeats.
+-- Inputs have their own table. Adding a column to `runs` would have to wait for handlers' transactions, and every
+-- heartbeat would copy the input.
 IF v_installed_version = 0 OR to_regclass('{schema}.run_inputs') IS NULL THEN
     CREATE TABLE {schema}.run_inputs (
         namespace text COLLATE "C" NOT NULL,
@@ -46,9 +49,10 @@ BEGIN
     END LOOP;
 END;
 
--- Types have no CREATE OR REPLACE. These two exist already only when this migration is repeated as a repair.
+-- Types have no CREATE OR REPLACE, so drop them in case this migration is being repeated.
 DROP TYPE IF EXISTS {schema}.claim_request_8, {schema}.claim_snapshot_8 CASCADE;
 
+-- A claim, as in `ClaimRequest` in leaselib/_model/records.py.
 CREATE TYPE {schema}.claim_request_8 AS (
     namespace text,
     job text,
@@ -59,12 +63,12 @@ CREATE TYPE {schema}.claim_request_8 AS (
     max_attempts bigint,
     skip_overlap boolean,
     max_late_ms bigint,  -- How late this claim may be.
-    keep_ms bigint,      -- How late any claim of the job may be. Younger runs are not trimmed.
+    keep_ms bigint,      -- How late any claim of the job may be. Runs are not trimmed within that time.
     history_size bigint,
-    reason text,
+    reason text,         -- Why a new run starts, such as 'scheduled', 'catch-up' or 'manual'.
     takeover_of bigint,  -- The attempt that a backup observed, or NULL to request a new run.
     local_time text,     -- For example '2026-01-31T06:00:00 Europe/Paris', or NULL.
-    schedule text,
+    schedule text,       -- The description of the slot's schedule. It must match the schedule override, if any.
     overridden boolean,  -- The slot comes from a schedule override.
     sets_due boolean,    -- The job's due time moves to next_slot_ms when this slot is started or skipped.
     next_slot_ms bigint,
@@ -79,7 +83,7 @@ CREATE TYPE {schema}.claim_snapshot_8 AS (
     horizon_ms bigint,         -- Later slots are in the future: they cannot start and do not count as newer runs.
     row_ctid tid,              -- The location of the job's row and the transaction that wrote it.
     row_xmin xid,              -- Together they identify the version of the row that was loaded.
-    fence bigint,
+    fence bigint,              -- This field and the next two are the columns of `jobs` (see 0001.sql).
     floor_ms bigint,
     kept bigint,
     metadata jsonb,
