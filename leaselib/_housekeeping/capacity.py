@@ -26,7 +26,7 @@ class LastWarning(NamedTuple):
     lowest_ratio: float = 0
 
     def needs_another(self, ratio: float, now_ms: int) -> bool:
-        """Return whether to warn again. A level usage, or one that hovers at the threshold, awaits the reminder."""
+        """Return whether to warn again. If usage is level, or hovers at the threshold, wait for the reminder."""
         has_grown = ratio - self.lowest_ratio >= NOTABLE_GROWTH
         is_reminder_due = abs(now_ms - self.at_ms) >= REMINDER_INTERVAL_MS
         return has_grown or is_reminder_due

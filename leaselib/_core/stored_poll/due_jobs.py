@@ -48,14 +48,14 @@ class DueJobs:
         instance.load_backoffs.prune(now_ms)
 
     def scans_to_continue(self, now_ms: int) -> list[DueScan]:
-        """Return the scans to continue now. None continues while jobs are loading, as those need threads first."""
+        """Return the scans to continue now. All wait while jobs are loading, because those need threads first."""
         scans = [scan for scan in self._scans.values() if scan.has_more]
         if not scans or self._instance.poll_shard.stopping or self._is_loading_jobs(now_ms):
             return []
         return [scan for scan in scans if scan.needs_more(now_ms)]
 
     def _is_loading_jobs(self, now_ms: int) -> bool:
-        """Return whether any job is about to be loaded. Ignore a slow or failed shard, lest it delay the others."""
+        """Return whether any job is about to be loaded. A slow or failed shard is ignored, so it delays no other."""
         if self._instance.awaiting_shard_lookup:
             return True
         for shard in self._instance.shards:

@@ -2,8 +2,8 @@
 
 A backlog can be too large for memory, so a scan has a *budget*: how many due jobs may wait for a thread. Suppose that
 10,000 jobs are due, and the budget is 80. The scan loads the oldest 80, and stops with `has_more`. Once at most 40 are
-waiting, the next scan begins. It counts those that still wait against its budget, and loads more for the rest, its
-*room*. Jobs that are loaded before they are due count against `MAX_EARLY_JOBS` instead.
+waiting, the next scan begins without waiting for the poll. The waiting jobs use up part of its budget, and the rest is
+its *room* for more jobs. Jobs that are loaded before they are due count against `MAX_EARLY_JOBS` instead.
 """
 
 from __future__ import annotations

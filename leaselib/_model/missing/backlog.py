@@ -4,8 +4,8 @@
     run of :10  ...waits for a thread [=====]
 
 The slots :15 and :20 are its backlog. They wait briefly for that run (see `planner.held_until_ms`). If the run takes
-longer, they count as lost instead of skipped, because no run was in their way when they came due. The slot :25 is an
-ordinary overlap.
+longer and the job needs each slot, they count as lost instead of skipped, because no run was in their way when they
+came due. The slot :25 is an ordinary overlap.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ def _listed_failures(state: JobState, runs: Mapping[int, RunRecord]) -> list[_Fa
     listed = []
     for run_ms in state.facts.failure_slots:
         run = runs.get(run_ms)
-        # Only the run says which slot it reran. Without the run, assume no rerun, so that it is not redundant.
+        # Only the run says which slot it reran. Without the run, assume no rerun, as only reruns are redundant.
         original_ms = run_ms if run is None else run.original_ms
         listed.append(_Failure(run_ms, original_ms, run))
     return listed

@@ -8,8 +8,8 @@
 | any other | nothing | |
 
 All calls of a function without `ctx` are alike, so a repair requests one rerun for all its slots: the *single call*.
-This module recognizes such a job by that run request. A job with `covers_missed` and a one-off need no request, because
-their record identifies them. `kinds.is_repaired_by_one_run` tests for those two.
+This module recognizes such a job by that run request. A job with `covers_missed` and a one-off need no request.
+`kinds.is_repaired_by_one_run` tests for those two, as far as the record shows them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Find a slot that the store has recorded as an ordinary overlap, but that must be listed as lost.
 
-A slot is skipped on purpose if an earlier slot's run is still going on. But it is lost if it was already due when that
-run started (see `backlog.py`), or if it was displaced (see `displaced.py`). The store does not tell these cases apart.
-It records the last refused slot as an overlap, and an instance corrects that afterwards.
+A slot is skipped on purpose if an earlier slot is still running. But if the job needs each slot, the slot is lost if it
+was already due when that run started (see `backlog.py`), or was displaced (see `displaced.py`). The store does not tell
+these cases apart. It records the last refused slot as an overlap, and an instance corrects that afterwards.
 """
 
 from __future__ import annotations
