@@ -34,8 +34,8 @@ MIN_POLL_INTERVAL_S = 0.02
 MAX_POLL_INTERVAL_S = 0.25
 """Short enough to refill an empty queue before an instance reads it once more, after `_core`'s `REFILL_CHECK_MS`."""
 MAX_POLLED_JOBS = 500
-"""All jobs get their first reruns at once, but later polls read only this many. Reading all jobs in every poll would
-make a repair's cost grow with the square of their number."""
+"""All jobs get their first reruns at once, but later polls read only this many until the time is up. Reading all jobs
+in every poll would make a repair's cost grow with the square of their number."""
 LONG_RUN_MS = 10_000
 """How long a repair waits for a run before it reports the wait. It also limits the wait for a dead run to be ended."""
 
@@ -235,7 +235,7 @@ class PlannedRepair(Action):
         call_stands_for_other_slots = job.plan.rule == "no-context" and len(set(job.plan.work.end_slots)) > 1
         if call_stands_for_other_slots:
             if job.done:
-                self._dismiss([job.plan])  # The runner has dismissed them already, unless it runs an older release.
+                self._dismiss([job.plan])  # An instance has dismissed them already, unless it runs an older release.
             elif job.awaited_slots:  # An instance will dismiss them, so record now who asked for that.
                 self._audit(self._record(name, "dismiss")._replace(selection="slots before the next success"))
 

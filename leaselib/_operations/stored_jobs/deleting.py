@@ -34,8 +34,8 @@ class Deletion:
         """
         change = put_planning.plan_delete(state, now_ms)
         if change is not None:
-            # The warning also names the overdue slots that a pause at this time would list as lost. So settle them as
-            # for a pause, but only in a copy of the state.
+            # Like a pause, a deletion loses the waiting slots, except for one that is still within its jitter. Settle
+            # them in a copy of the state, so that the warning names them too.
             settled = self._settler.before_pause(Change({}, {}), state, now_ms).change
             self._missing_work[state.job] = self._describe_listed_slots(with_changes(state, settled.changes), now_ms)
         return change

@@ -11,7 +11,7 @@ from leaselib._util.logs import get_logger
 from leaselib.schedules import At, Schedule
 
 SLOW_REQUEST_MS = 10_000
-"""How long a transaction is assumed to stay open at most. A job that is due later than that gets no warning."""
+"""How long a transaction is assumed to stay open at most. A job due later, as for debouncing, gets no warning."""
 
 _log = get_logger("leaselib.scheduler")
 

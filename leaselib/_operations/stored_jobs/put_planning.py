@@ -183,7 +183,7 @@ def _has_run_for(state: JobState, time_ms: int) -> bool:
     if newest is None:
         return False
     if later is not None and later.failed_ms == newest.slot_ms:
-        return False  # The run failed and asked for a later try. Its work is undone even if an edit replaced that try.
+        return False  # The run failed and left its work to a later try, which an edit may have replaced since.
     if newest.slot_ms == time_ms:
         return True
     # An unfinished extra run does not count as doing the one-off's work, because its failure would not be listed.

@@ -1,8 +1,8 @@
 """Write enqueued jobs outside the caller's transaction, and name those that may be lost.
 
 The caller has usually committed its rows by now, so a job is lost if the process ends first. Many jobs therefore go in
-batches. The jobs of a batch get their due times from one reading of the clock. Jobs with equal times are found in the
-order of their names, which `_model.generated_names` makes the order of the `enqueue` calls.
+batches. The jobs of a batch often get equal due times. A handler's jobs with equal times are found in the order of
+their names, which `_model.generated_names` makes the order of one process's `enqueue` calls.
 """
 
 from __future__ import annotations
