@@ -20,9 +20,9 @@ current_patience = _current.get
 class Patience:
     """A `with` block in which each reply from the store extends the deadlines by the time spent waiting for it.
 
-    The stores call `note_reply` after each reply, and a `Deadline` that was created in the block reads the sum of the
-    waits. The block is kept in a context variable, because it cannot be passed with a request: the methods of a custom
-    store's `Connection` take their timeout only as a number of seconds.
+    The Redis and PostgreSQL stores call `note_reply` after each reply, and a `Deadline` that was created in the block
+    reads the sum of the waits. The block is kept in a context variable, because it cannot be passed with a request: the
+    methods of a custom store's `Connection` take their timeout only as a number of seconds.
 
     Args:
         total_s: The time after which the deadlines in the block expire, even if the store keeps answering.

@@ -107,7 +107,7 @@ class _WrapperKeeper:
 
 
 def _original_method(owner: Any, name: str) -> Callable[..., Any]:
-    """Return a function that calls a method as it is now, before we override it with an attribute of `owner`.
+    """Return a function that still calls the original method after we override it with an attribute of `owner`.
 
     A method of the class is looked up at each call, so that a package can still patch the class later.
     """
