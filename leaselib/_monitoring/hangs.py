@@ -1,7 +1,8 @@
 """Find the hung calls that instances report, and the instances that need a restart.
 
-A call is *hung* if it is still running one lease after its `max_runtime`. A presence report names such calls in
-`hung_calls`. After three hung calls, an instance stops starting the job in code or the handler, and names it in `hung`.
+A call is *hung* if it is still running one lease after its `max_runtime` or its cancellation. A presence report
+names such calls in `hung_calls`. While an instance has three hung calls of one job in code or one handler, it does not
+start that job or handler, and `Instance.hung` names it.
 """
 
 from __future__ import annotations

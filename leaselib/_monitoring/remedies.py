@@ -55,7 +55,7 @@ def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> s
 def advise_after_restart(*, names_command: bool = True) -> str:
     """Return what follows the restart of an instance with a hung call or a stuck run.
 
-    `names_command` includes the repair command in the text. An alert needs it, because an alert is written before any
+    `names_command` includes the repair command in the text. An alert needs it, because an alert is written before the
     work is listed as missing. A view of the current state passes False, and shows the command once a repair is needed.
     """
     if not commands_reach_store():

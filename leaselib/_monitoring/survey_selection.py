@@ -16,7 +16,7 @@ from leaselib._monitoring.views import JobView
 MAX_WATCHED_JOBS = 25
 """How many jobs are read on every refresh. It is below `READS_PER_REFRESH`, so that all others get their turn."""
 MAX_CHECKED_NAMES = 3_000
-"""How many job names `may_omit_recurring_jobs` checks. Each 1,000 names cost a round trip for every new roster."""
+"""How many job names `may_omit_recurring_jobs` checks. That costs a few round trips for every new roster."""
 WAITING_COUNT_LIMIT = 1_000
 DISCOVERY_SAMPLE = 10
 """How many jobs `discover_handlers` reads from each index."""

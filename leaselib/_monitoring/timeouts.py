@@ -29,7 +29,7 @@ def describe_timeouts(job: JobView, run: Run, now: datetime) -> list[str]:
 def _may_still_run(job: JobView, run: Run, attempt: Attempt) -> bool:
     """Return whether an attempt's process may be alive.
 
-    A later attempt under the same runner name is taken as a sign of a restart, which keeps a configured `runner` name.
+    Assume a restart if a later attempt has the same runner name, because a configured name survives a restart.
     """
     if any(later.number > attempt.number and later.runner == attempt.runner for later in run.attempts):
         return False
