@@ -108,7 +108,7 @@ class ThreadedExecutor(Executor):
         # A heartbeat without the checkpoint may already be in flight, so allow for two.
         two_heartbeats_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
         if self._shard.heartbeats_blocked:
-            # The handler's own transaction may be what locks the store, so give up before the lease expires. An abort
+            # The handler's own transaction may be what locks the store, so do not wait for a whole lease. An abort
             # would roll the transaction back, and the next attempt could resume from a checkpoint after the lost work.
             return two_heartbeats_ms
         # Wait through any outage that the lease survives, because a failed run is not retried and loses its checkpoint.

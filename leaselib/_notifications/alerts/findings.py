@@ -33,8 +33,8 @@ class Findings(NamedTuple):
         affected_jobs: The jobs that still have the problem.
         needs_rerun: Whether a repair would rerun work of one of the alert's jobs.
         hung_instances: The instances on which a call of one of the alert's jobs is hung.
-        other_failure: A failed run of another affected job, to describe instead. An alert has the details of only its
-            latest job, and that job may have recovered or be trying again.
+        other_failure: The last failed run of another affected job, to describe instead. An alert has the details of
+            only its latest job, and that job may have recovered or be trying again.
     """
 
     affected_jobs: tuple[str, ...]
