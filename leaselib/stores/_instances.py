@@ -57,7 +57,7 @@ class RegisteredJobs(Mapping[str, Mapping[str, Any]]):
         registration = registration_of(self._instance, self._registry.of(job)) if isinstance(job, str) else None
         if registration is None:
             raise KeyError(job)
-        # `Instance.jobs` shows a job's schedule and options. The registration also names the job's function.
+        # Omit the name of the job's function, because `Instance.jobs` shows only the schedule and options.
         return {key: value for key, value in registration.fields().items() if key != "function"}
 
     def __iter__(self) -> Iterator[str]:

@@ -11,8 +11,8 @@ The lease rules run in Python (`_model.rules`), inside a transaction. A batch of
 forked child from inheriting the open file. `_transactions` uses the application's own connection, `_reindex` rebuilds
 the job indexes, and `_diagnostics` checks the file.
 
-An application may copy the file, as for a backup. `_pins` keeps that from corrupting the database. If the application
-also has tables in the file, `_checkpointer` moves recent commits into the file, so that a copy has them.
+An application may copy the file, as for a backup. On Linux, `_pins` keeps that from corrupting the database. If the
+application also has tables in the file, `_checkpointer` moves recent commits into the file, so that a copy has them.
 """
 
 from leaselib.stores.sqlite._store import SQLiteStore

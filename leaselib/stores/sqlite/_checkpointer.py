@@ -30,7 +30,7 @@ INTERVAL_S = 1.0
 MAX_WAIT_FOR_PAUSE_S = 60.0
 
 Occasion = Literal["read", "write", "claim"]
-"""What a transaction does. Each occasion gets at most one checkpoint per `INTERVAL_S`.
+"""What a transaction does. For each occasion, a connection checkpoints at most once per `INTERVAL_S`.
 
 The occasions are timed separately, so that a recent poll cannot prevent the checkpoint after a claim (see `run`).
 """
@@ -78,8 +78,8 @@ class Checkpointer:
         A checkpoint takes the write lock, and the application's deferred transactions fail if they meet that lock. So
         skip the checkpoint unless the application has paused, which means that it has not committed lately.
 
-        There are two exceptions. After a claim, checkpoint without a pause, because the claimed job may be a backup
-        that is about to copy the database file. After another write, do so once the file has been out of date for
+        There are two exceptions. After a claim, checkpoint even if the application is busy, because the claimed job may
+        be about to copy the database file. After another write, do so once the file has been out of date for
         `MAX_WAIT_FOR_PAUSE_S`.
         """
         try:

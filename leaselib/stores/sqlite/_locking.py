@@ -39,8 +39,8 @@ ADVISORY_SPIN_S = 0.0003
 ADVISORY_SLEEP_S = 0.002
 ADVISORY_TIMEOUT_S = 0.1
 
-# Between tries to get SQLite's lock, a writer sleeps for a random time up to a limit. The longer the writer has waited,
-# the lower the limit, which falls from the maximum to the minimum.
+# While the database is locked, a thread sleeps for a random time up to a limit before each retry. The longer it has
+# waited, the lower the limit, which falls from the maximum to the minimum.
 MIN_RETRY_DELAY_S = 0.001
 MAX_RETRY_DELAY_S = 0.020
 
