@@ -136,7 +136,7 @@ class IndexSearch:
 
         This keeps commands such as `status` working for a read-only user. Two indexes have no such fallback:
 
-        - `due` needs ZRANGEBYLEX, which an ACL for an earlier leaselib lacks. The error says how to grant it.
+        - `due` needs ZRANGEBYLEX, which an ACL for an earlier leaselib may lack. The error says how to grant it.
         - Only instances read `abandoned`, and they need ZRANGEBYSCORE in any case.
         """
         if not is_permission_error(error) or request.index_name in ("due", "abandoned"):

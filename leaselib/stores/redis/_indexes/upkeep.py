@@ -239,7 +239,8 @@ def _jobs_to_announce(batch: Sequence[AnyRequest]) -> list[str]:
 def _refusal(request: AnyRequest, stamps: dict[str, str | StoreError]) -> StoreError | None:
     """Return the error for an update that could not be announced.
 
-    A purge or deletion goes ahead anyway. It may leave outdated entries, but cannot make an index miss an existing job.
+    A purge, or the deletion of an expired job, goes ahead anyway. It may leave outdated entries, but cannot make an
+    index miss an existing job.
     """
     if isinstance(request, requests.UpdateJobMetadata) and isinstance(cause := stamps[request.job], StoreError):
         message = f"Job {request.job!r} was not updated, because the job indexes cannot be written: {cause}"

@@ -21,7 +21,7 @@ MAX_SENDS = 5
 MIGRATION_WAIT_S = 3.0
 """How long commands are retried while their hash slot is migrating, but at most half of their time."""
 SHARED_MIGRATION_WAIT_S = 0.2
-"""Replaces `MIGRATION_WAIT_S` if other commands were sent along, because the retries delay their results too."""
+"""Replaces `MIGRATION_WAIT_S` if other commands in the same send need no retry, as retries delay their results."""
 _FIRST_RETRY_DELAY_S = 0.005
 _MAX_RETRY_DELAY_S = 0.2
 

@@ -1,6 +1,6 @@
 -- Execute the batch. An error in one operation does not affect the others.
 
--- `unpack` needs a length for the arguments, because null may be nil. Any further argument would be dropped.
+-- `unpack` needs a length, because a null argument may be nil. Arguments beyond this number would be dropped.
 local MAX_ARGUMENTS = 8 -- Of any operation, besides its keys.
 
 -- A full server allows a script to write if its first write is a deletion, even one without effect.

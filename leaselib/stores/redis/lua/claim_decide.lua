@@ -1,7 +1,7 @@
 -- Claim, step 2 of 3: decide, from the `request` and `snapshot` of claim_load.lua. claim_apply.lua writes the decision.
 -- These functions send no commands. They update the snapshot's tables in place.
 --
--- This file mirrors leaselib._model.rules.claims, which explains the rules under the same function names.
+-- This file mirrors leaselib._model.rules, which explains the rules, mostly in `claims` and under the same names.
 -- A stored time beyond `horizon` means that the server's clock was set back, so the checks ignore such times.
 
 local MAX_SAFE_INTEGER = 2 ^ 53
@@ -301,7 +301,7 @@ local function decide_claim(snapshot, request)
     started = start_attempt(snapshot, request)
     run = started
     fields.fence = started.fence
-    fields.indexed = started.fence -- Record that the job is indexed at this attempt. See prelude.lua.
+    fields.indexed = started.fence -- Release 0.1 does not write this field. See prelude.lua.
     if snapshot.run then
       fields[request.field .. ':past'] = append_past_attempt(snapshot.past, snapshot.run)
     else

@@ -4,7 +4,7 @@
 -- index returns { rows, count }. The rows are the page given by offset and limit, as { job, time, job, time, ... }. The
 -- count covers all selected jobs. It may stop at count_limit, and is 0 if that limit is 0.
 --
--- An ACL that was written for an earlier leaselib denies ZCOUNT and ZLEXCOUNT, so each count falls back to a listing.
+-- An ACL for an earlier leaselib may deny ZCOUNT and ZLEXCOUNT, so each count falls back to reading the members.
 
 local HAS_NO_TIMES = { all = true, code = true, failed = true, requested = true, running = true }
 
@@ -86,7 +86,7 @@ function operations.read_index(_, _, index, handler, min_ms, min_name, max_ms, o
   if index == 'due' then return encode(read_due(handler, query)) end
   local starts_at_name = min_name ~= '' and min_ms == 0 and max_ms >= 0
   if HAS_NO_TIMES[index] and starts_at_name then
-    local found = try(read_by_name, index_keys[index], query) -- An earlier leaselib's ACL denies ZRANGEBYLEX.
+    local found = try(read_by_name, index_keys[index], query) -- An earlier leaselib's ACL may deny ZRANGEBYLEX.
     if found then return encode(found) end
   end
   return encode(read_by_time(index_keys[index], query))

@@ -21,7 +21,7 @@ end
 --
 --   has_layout     `version`  whether the hash records its layout version
 --   watermark      `floor`    the highest slot ever trimmed or purged
---   indexed_fence  `indexed`  the fence at which the job was last indexed
+--   indexed_fence  `indexed`  the last fence that a release with indexes issued
 --   has_inputs     `swept`    whether any run has had an input. Only the presence of the field counts.
 --
 -- `metadata` is the decoded field `notes`.
