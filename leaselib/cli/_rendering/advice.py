@@ -45,7 +45,7 @@ def print_failed_slots(
     """Print a line for each job with failed slots, and then suggest commands if any job needs a rerun.
 
     `stored_jobs` are some stored jobs that need a rerun, which `failed_slots` may lack. The commands name one job as an
-    example: the first of `stored_jobs`, or else the first job whose `advice` is "rerun".
+    example: the first of `stored_jobs`, or else the first job by name whose `advice` is "rerun".
     """
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:

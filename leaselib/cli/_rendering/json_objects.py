@@ -1,6 +1,6 @@
 """The objects in `--json` output. Scripts depend on these keys, so they are never renamed.
 
-For that reason, `blocked_on` and an instance's `blocked` remain as aliases of `hung_on` and `hung`.
+For that reason, a handler's `blocked_on` and an instance's `blocked` remain as aliases of `hung_on` and `hung`.
 """
 
 from __future__ import annotations
