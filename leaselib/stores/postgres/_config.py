@@ -172,7 +172,7 @@ def _split_query(query: str) -> tuple[dict[str, str], str]:
         elif pair:
             remaining.append(pair)
 
-    # Refuse a URL that looks like Prisma's. With further options of leaselib, `needs_confirmation` applies instead.
+    # Refuse a URL that looks like Prisma's. For one with further options of leaselib, see `needs_confirmation`.
     if options == {"schema": "public"}:
         raise ConfigurationError(UNCONFIRMED_PUBLIC_SCHEMA)
     return options, "&".join(remaining)

@@ -59,8 +59,8 @@ BEGIN
 END
 $function$;
 
--- Return true if the run is a rerun, and the work of a later slot than the one that it repeats has failed. For example,
--- if 09:00 and 10:00 have failed, a successful rerun of 09:00 must not clear the job's failed state.
+-- Return true if the run is a rerun, and a run listed in `failures` belongs to a later slot than the repeated one. For
+-- example, if 09:00 and 10:00 have failed, a successful rerun of 09:00 must not clear the job's failed state.
 CREATE OR REPLACE FUNCTION {schema}.has_later_failure_10(p_namespace text, p_job text, p_slot_ms bigint, p_metadata jsonb)
 RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 DECLARE

@@ -5,8 +5,8 @@
 --
 -- If another transaction has locked the row, such as a handler's after ctx.confirm(), the run counts as live. But the
 -- lock holder may also be a finish that is about to commit. So the claim first fails with a lock error, and the client
--- resends it with a wait for the job's locks, which sets p_has_waited. A resent claim that finds its own run does not
--- fail, because its decision does not depend on whether that run is dead.
+-- resends it with a wait for the job's locks, which sets p_has_waited. A claim that has already won this run does not
+-- fail, because its decision does not depend on whether the run is dead.
 CREATE OR REPLACE FUNCTION {schema}.lock_dead_run_8(p_run {schema}.runs, p_claim_token text, p_has_waited boolean)
 RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN

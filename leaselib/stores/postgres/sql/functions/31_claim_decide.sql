@@ -101,7 +101,7 @@ BEGIN
 END
 $function$;
 
--- Decide a claim for a slot that has a stored run. 'gone' means that the attempt to take over is not the current one.
+-- Decide a claim for a slot that has a stored run. 'gone' means that `takeover_of` is not the run's current attempt.
 CREATE OR REPLACE FUNCTION {schema}.decide_existing_run_8(
     request {schema}.claim_request_8, snapshot {schema}.claim_snapshot_8, run {schema}.runs
 ) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $function$

@@ -12,8 +12,8 @@ $function$;
 -- Tell an instance which of its claims would lose, so that it need not send them. For each job and slot, return the
 -- refusal that a claim with a new token would get: 'finished' or 'running'.
 --
--- Return null if the claim might change something. It might start an attempt, move a due time that has not yet passed
--- the slot, or shorten a lease that ends more than one lease duration from now because the clock was set back.
+-- Return null if the claim might change something. It might start an attempt, end a dead run, move a due time that has
+-- not yet passed the slot, or shorten a lease that ends too far ahead because the clock was set back.
 --
 -- Subqueries, unlike joins, are always planned as index lookups. The due time is compared as JSON, so a malformed one
 -- cannot make the request fail.

@@ -120,8 +120,8 @@ $function$;
 -- 1. With p_wait_ms = 0, a request waits for a lock for only 5 ms, enough for a typical commit. After that, the request
 --    and the job's later requests fail with lock_not_available. The rest of the batch then either does not wait for
 --    locks (p_nowait), or waits for 1 ms, which is the shortest lock_timeout.
--- 2. The client resends the failed requests with a positive p_wait_ms. The first request of such a batch waits that
---    long for its job's locks.
+-- 2. The client resends the first failed request alone, with a positive p_wait_ms, which is how long it waits for its
+--    job's locks. The other failed requests follow in further batches.
 --
 -- The planner settings make each statement reuse one plan, which prefers indexes whatever the statistics say.
 -- A weaker synchronous_commit is raised to 'on' for this transaction, because a crash or a failover could otherwise
