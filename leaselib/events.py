@@ -33,8 +33,8 @@ class Event:
 
     The manual's page "Monitoring" says when each event is emitted. `lost` means that this instance lost a run's lease.
     A lost slot is a `skip` with the reason `missed` (downtime), `late` (a slow claim) or `busy` (as when no thread was
-    free). A `skip` is `superseded` if a newer run had already started or the slot's own run has been purged, and
-    `repeated` if instances have different time zone data.
+    free). A `skip` is `superseded` if a newer run had already started or the slot's own run has been deleted from the
+    history. It is `repeated` if an instance with different time zone data has already run the job for that local time.
 
     Attributes:
         name: `start`, `success`, `failed`, `lost`, `interrupted`, `skip`, `rescheduled`, `overdue`, `blocked`,
