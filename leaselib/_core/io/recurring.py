@@ -54,7 +54,7 @@ class RecurringRequest(PendingRequest[T]):
     def bring_forward(self, delay_ms: int = 0) -> None:
         """Start another round within this delay of the next tick, or of the end of the round in progress.
 
-        If this is called again before then, the new delay replaces the old one.
+        If this is called again before the delay has begun, the new delay replaces the old one.
         """
         self._wanted_within_ms = delay_ms
 
