@@ -25,7 +25,10 @@ def plan_pause(facts: JobFacts, pause: Pause) -> Change:
 
 
 def describe_shortened_pause(earlier: Iterable[Pause | None], pause: Pause) -> str | None:
-    """Return a warning if `pause` ends sooner than another actor's pause among `earlier`, which it replaces."""
+    """Return a warning if `pause` ends sooner than another actor's pause, which it replaces.
+
+    `earlier` must contain only pauses that are in effect.
+    """
     if pause.until_ms is None:
         return None
     for replaced in earlier:

@@ -1,8 +1,9 @@
 """Have an instance continue a dead run, because no rerun or extra run can start while it is unfinished.
 
 After downtime, instances may not take over a dead run, because the job's next slot will replace it. They do take it
-over if a caller of `run_now` or `rerun` is waiting. The caller shows that it waits by adding a run request
-(`_model.run_requests`) to the job's record. That request already has the dead run's slot, so it starts no new run.
+over if a caller of `run_now` or `rerun` is waiting, unless a slot can start at once. The caller shows that it waits by
+adding a run request (`_model.run_requests`) to the job's record. That request already has the dead run's slot, so it
+starts no new run.
 """
 
 from __future__ import annotations
