@@ -1,4 +1,4 @@
-"""Recognize the `flask` command, and what it was asked to do. Call these functions only once Flask is imported."""
+"""Recognize the `flask` command, and what it was asked to do. These functions assume that Flask is imported."""
 
 from __future__ import annotations
 
