@@ -26,7 +26,10 @@ _PORT = re.compile(
     r"\w*://[^:]+:\d{1,5}/[^?@]*\?[\w-]+="  # postgresql://db:5432/shop?user=ann@example.com
     r"|(?:ssh|docker)://[^:]+:\d{1,5}/"  # docker://registry:5000/shop@sha256:1a2b
 )
-"""Matches the start of these two kinds of URL, in which the colon precedes a port, and a later `@` ends no password."""
+"""Matches the start of these two kinds of URL, in which the colon precedes a port, and a later `@` ends no password.
+
+`alerts.masking` makes this exception only for web addresses.
+"""
 
 _SHELL_WORD = re.compile(
     r"&?(?:"  # The & of a URL that lacks its quotes,
