@@ -58,7 +58,8 @@ def plan_own_pause(facts: JobFacts, pause: Pause) -> Change | None:
     if _lasts_as_long(facts.own_pause(pause.since_ms), pause):
         return None
     current = facts.active_pause(pause.since_ms)
-    if current is not None and _lasts_as_long(current, pause):  # A pause of all jobs, which may be ended early.
+    # If a bulk pause lasts at least as long, it stays in effect. Keep the own pause in case the bulk pause ends early.
+    if current is not None and _lasts_as_long(current, pause):
         return Change(bulk_pause_changes(current, pause), facts.expected("paused"))
     return Change(pause_changes(pause) | _paused_from_change(facts, pause), facts.expected("paused"))
 

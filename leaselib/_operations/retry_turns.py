@@ -1,9 +1,11 @@
 """Let the threads of one process take turns to retry an update of a job that many of them are changing.
 
-Otherwise, threads that share a connection all read the job before any of them writes it, and only one write wins. So
-they wait in queues. A job has as many queues as the store has connections, and threads join them in rotation. A single
-queue would be slower if other processes compete too, because the store would be idle while its one active thread sleeps
-after a conflict. The queues only reduce conflicts: the store still checks each write.
+Threads that share a connection send their requests one after another. So they would all read the job before any of them
+writes it, and all writes but one would fail. To avoid that, they wait in a queue, and retry one at a time.
+
+A job has one queue for each of the store's connections, and arriving threads are spread evenly over these queues. A
+single queue would be slower if other processes compete too, because its one active thread would leave the store idle
+while it sleeps after a conflict. The queues only reduce conflicts: the store still checks each write.
 """
 
 from __future__ import annotations

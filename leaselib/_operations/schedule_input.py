@@ -1,7 +1,7 @@
 """Interpret what an operator types as a job's new schedule. The CLI, the dashboard and `reschedule` share this.
 
-Text such as `2h` can be a time or an interval. It never changes whether a job repeats: that takes `every`, `at`, `in`
-or a cron expression.
+Text such as `2h` is ambiguous. For a one-off, it is a time, and for a recurring job, an interval. To turn one kind of
+job into the other, the operator must be explicit, with `every`, `at`, `in` or a cron expression.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """Have an instance continue a dead run, because no rerun or extra run can start while it is unfinished.
 
-After downtime, instances may not take over a dead run, because the job's next slot will replace it. They do take it
-over if a caller of `run_now` or `rerun` is waiting, unless a slot can start at once. The caller shows that it waits by
-adding a run request (`_model.run_requests`) to the job's record. That request already has the dead run's slot, so it
-starts no new run.
+After downtime, instances sometimes leave a dead run alone, because the job's next slot will replace it. A waiting
+caller of `run_now` or `rerun` makes them take the run over instead, except when a slot can start at once.
+
+The caller shows that it waits by adding a run request (`_model.run_requests`) to the job's record. A run request
+normally gets a slot when its run starts. This one has the dead run's slot from the outset, so it starts no new run.
 """
 
 from __future__ import annotations

@@ -75,7 +75,8 @@ class ExtraRuns(StartingAction):
                 )
         while True:
             state, now_ms = self._read(job), self._now_ms()
-            # Settling needs a schedule. Supply one under the key for unregistered jobs, in this copy of the state only.
+            # Settling needs a schedule, but the record has none until an instance registers the job. So supply one
+            # in the way that an import does. This changes only the local copy of the state.
             state = with_changes(state, {registry.IMPORTED_SCHEDULE_KEY: schedule_text_of(state) or schedule})
             check_not_running(state, allows_overlap, now_ms)
             check_no_takeover_pending(state, now_ms)

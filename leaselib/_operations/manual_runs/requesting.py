@@ -71,9 +71,9 @@ class Requester:
         return self._collect(job, request_id, request, slot_ms)
 
     def _submit(self, state: JobState, request_id: str, request: RunRequest, wait: CallerWait, check: Check) -> None:
-        # Each new run request changes `LAST_REQUEST_KEY`. So the update fails if another was added since the read.
         changes = request_change(request_id, request) | {LAST_REQUEST_KEY: request_id}
-        # It also fails if it is resent after a lost response. The record then has the request, which ends the loop.
+        # The update expects `LAST_REQUEST_KEY` as it was read, so it fails if any request was added since. That can be
+        # this very request, if the update is resent after a lost response. The loop then finds it in the record.
         while request_id not in state.facts.run_requests:
             update = UpdateJobMetadata.of(state.job, changes, state.facts.expected(LAST_REQUEST_KEY))
             (is_stored,) = send_all(self._store, [update], self._timeout, None)
@@ -124,7 +124,7 @@ class Requester:
         slot = from_ms(slot_ms)
         started = f"Job {job!r} has started (slot {format_iso(slot)})"
         changes = request_change(request_id, run_requests.after_caller_left(slot_ms, request.rerun_of_ms))
-        with suppress(StoreError):  # Housekeeping does the same to old requests.
+        with suppress(StoreError):  # A failure is harmless, because housekeeping cleans up old requests.
             self._store.send_request(UpdateJobMetadata.of(job, changes), self._timeout)
         try:
             run = self._store.get(job, slot, timeout=self._timeout)

@@ -83,7 +83,8 @@ class StartingAction(Action):
     def _await_end(self, takeover: TakeoverWait, slot: str, wait: CallerWait) -> None:
         """Wait for the end of a continued run, or raise if it outlasts the caller's wait.
 
-        Inside `following_continued_runs`, wait without a limit, and then start the caller's wait anew.
+        The CLI sets `current_follower` to a function that waits for the run without a time limit. If that is set, call
+        it instead, and then start the caller's wait anew.
         """
         if follow := current_follower.get():
             follow(takeover.run.to_run())

@@ -32,10 +32,11 @@ from leaselib.errors import LeaselibError
 
 MIN_POLL_INTERVAL_S = 0.02
 MAX_POLL_INTERVAL_S = 0.25
-"""Short enough to refill an empty queue before an instance reads it once more, after `_core`'s `REFILL_CHECK_MS`."""
+"""When a job's queue runs empty, an instance reads it once more after `REFILL_CHECK_MS` (`_core.jobs.repair_recorder`).
+This interval is shorter, so that the repair has refilled the queue by then, and the next rerun starts promptly."""
 MAX_POLLED_JOBS = 500
-"""All jobs get their first reruns at once, but later polls read only this many until the time is up. Reading all jobs
-in every poll would make a repair's cost grow with the square of their number."""
+"""How many jobs a poll reads. Only a repair's first and last polls read all jobs, because doing so in every poll would
+make the cost grow with the square of their number."""
 LONG_RUN_MS = 10_000
 """How long a repair waits for a run before it reports the wait. It also limits the wait for a dead run to be ended."""
 
@@ -235,7 +236,8 @@ class PlannedRepair(Action):
         call_stands_for_other_slots = job.plan.rule == "no-context" and len(set(job.plan.work.end_slots)) > 1
         if call_stands_for_other_slots:
             if job.done:
-                self._dismiss([job.plan])  # An instance has dismissed them already, unless it runs an older release.
+                # Instances dismiss these slots too, but those of older releases do not, so make sure of it here.
+                self._dismiss([job.plan])
             elif job.awaited_slots:  # An instance will dismiss them, so record now who asked for that.
                 self._audit(self._record(name, "dismiss")._replace(selection="slots before the next success"))
 
@@ -255,7 +257,8 @@ class PlannedRepair(Action):
     def _dismiss(self, jobs: list[JobPlan]) -> None:
         """Dismiss the slots before the last success of functions without `ctx`.
 
-        Report a job as dismissed only if its latest planned slot precedes that success and all remaining ranges.
+        Report a job as dismissed only if none of its planned slots is left. So the latest of them must precede that
+        success, and also every range of slots that stays listed as missing.
         """
         last_planned_slots = {job.state.job: max(job.work.end_slots) for job in jobs}
         cleared: dict[str, bool] = {}

@@ -7,7 +7,7 @@
 | `enqueuing` | Put a one-off under a new name, in or after the caller's transaction |
 | `separate_writes` | Write enqueued jobs outside that transaction, with batches and retries |
 | `rollbacks` | Delete the jobs that a Django test has enqueued |
-| `open_transactions` | Warn about a put that can outrun Django's commit |
+| `open_transactions` | Warn about a job that can start before Django's transaction commits |
 | `deleting` | Write deletions, and name the missing work that goes with them |
 | `job_search` | Read jobs back, and find them |
 | `later_tries` | Keep `retry_later` from running a cancelled one-off again |

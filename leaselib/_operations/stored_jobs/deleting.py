@@ -34,8 +34,8 @@ class Deletion:
         """
         change = put_planning.plan_delete(state, now_ms)
         if change is not None:
-            # Like a pause, a deletion loses the waiting slots, except for one that is still within its jitter. Settle
-            # them in a copy of the state, so that the warning names them too.
+            # Slots that are due but have not started will now never run. Settle them in a copy of the state, as the
+            # start of a pause would, so that the warning also names those that count as lost.
             settled = self._settler.before_pause(Change({}, {}), state, now_ms).change
             self._missing_work[state.job] = self._describe_listed_slots(with_changes(state, settled.changes), now_ms)
         return change
@@ -43,7 +43,8 @@ class Deletion:
     def is_finished(self, state: JobState, now_ms: int) -> bool:
         """Return whether an enqueued job had succeeded by this time, and has no work left or missing.
 
-        A job that the user has named never counts, because its record keeps a repeated `put_job` from running it again.
+        Return False for a job whose name the user chose. The caller deletes finished jobs, and without the record, a
+        repeated `put_job` with that name would run the job again.
         """
         facts, run = state.facts, state.newest
         has_succeeded = run is not None and run.status == "success" and (run.ended_ms or 0) <= now_ms
@@ -58,9 +59,9 @@ class Deletion:
         change = self.plan(state, now_ms)
         if change is None:
             return None
-        # The key `keep` delays the removal of runs for as long as a late claim could repeat them, which is long with a
-        # large `catch_up`. Resetting it is safe: such a claim carries the deleted version, so the store refuses it.
-        unchanged = state.facts.expected("paused")
+        unchanged = state.facts.expected("paused")  # Do not delete a job that is paused meanwhile.
+        # Reset `keep`, so that the job's runs are removed soon. That key retains them while a late claim could repeat
+        # them, which is long with a large `catch_up`. But the store refuses such a claim anyway, for its old version.
         return Change({**change.changes, "keep": 0}, change.expected | unchanged)
 
     def write(self, plans: dict[str, Plan]) -> dict[str, Result]:

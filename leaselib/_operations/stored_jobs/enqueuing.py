@@ -51,7 +51,9 @@ class NewOneOff(Put):
 
     def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
         if state.metadata:
-            return None  # The response to this call's own write was lost, and the job has been edited since.
+            # The name is new, so the record is from this call's own write, whose response was lost. `plan` did not find
+            # that write's version, so the job has been edited or deleted since. Do not undo that.
+            return None
         self.schedule = At(from_ms(now_ms + self.delay_ms))
         self._definition = self._definition._replace(schedule=self.schedule.describe())
         return super().plan_edit(state, now_ms)

@@ -150,7 +150,8 @@ def _narrow_indexes(store: Storage, search: _Search, timeout: float) -> list[Fin
         # job that has a next slot and is not paused indefinitely.
         return [FindJobs("overdue")] if needs_slot else None
     queries = [FindJobs("due", search.handler)]
-    if not needs_slot:  # A handler's index lacks its jobs that are paused without an end, and the finished ones.
+    # The `due` index lacks indefinitely paused jobs and finished ones, so add the ranges that have those.
+    if not needs_slot:
         queries += [FindJobs("paused", min_ms=MAX_TIME_MS), FindJobs("expires")]
     return queries
 

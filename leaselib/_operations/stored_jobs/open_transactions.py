@@ -1,4 +1,4 @@
-"""Warn about a job that is put beside Django's open transaction, and can start before the commit."""
+"""Warn if a job is stored on another connection during a Django transaction, so that it can start before the commit."""
 
 from __future__ import annotations
 
@@ -45,7 +45,8 @@ def warn_about_other_databases(followed: str | None) -> None:
     for alias in transactions.aliases_in_transaction():
         if followed is not None and transactions.usually_end_together(alias, followed):
             continue
-        if not transactions.is_in_commit_callback():  # Such a caller has chosen the commit to wait for.
+        # Do not warn inside an `on_commit` callback, because its author has already chosen which commit to wait for.
+        if not transactions.is_in_commit_callback():
             _suggest_using(alias, followed or "default")
 
 

@@ -79,18 +79,19 @@ def plan_put(
     elif facts.expires_ms is not None:  # The job has finished, and the edit starts its retention anew.
         changes["expires"] = now_ms + retention_ms
 
-    # Without "removed", a delayed copy of the update that created a job would create it again after its deletion.
+    # Expect "removed" too, or a delayed copy of the update that created a job could create it again after its deletion.
     expected = facts.expected("version", "since", "removed")
     if isinstance(schedule, At):
         expected["due"] = facts.due_ms  # A run that starts meanwhile changes which slot the one-off can have.
     if has_new_schedule and old is not None:
         previous = schedule_of(state)
-        # If a one-off gets a new time, the new run does its work, so `forget_one_off` drops its queued reruns and its
-        # missing slot. But no recurring slot does the work of a failed one-off, so that work stays listed as missing.
+        # A one-off's run at a new time does the work of the old time. But a recurring schedule does not make up for a
+        # failed one-off, so that failure stays listed as missing.
         takes_over_its_work = isinstance(schedule, At) or not facts.has_failed
         if not isinstance(schedule, At) and later_tries.waiting_try(state) is not None:
             changes |= edits.count_as_failed(True)  # Only the waiting try has kept the job from counting as failed.
         elif isinstance(previous, At) and takes_over_its_work:
+            # Drop the old time's queued reruns and missing slot, so that the work is not done twice.
             forgetting = edits.forget_one_off(state, previous.slot_ms, now_ms)
             return Change(changes | forgetting.changes, expected | forgetting.expected)
     return Change(changes, expected)
@@ -116,7 +117,8 @@ def plan_delete(state: JobState, now_ms: int) -> Change | None:
         return None
     changes = registry.deletion(state.metadata, now_ms) | {"paused": None, "schedule": None}
     for request_id, request in state.facts.run_requests.items():
-        if request.slot_ms is None or request.is_queued:  # It would affect a later job of the same name.
+        # Remove the requests that instances would still act on, or they would affect a later job of the same name.
+        if request.slot_ms is None or request.is_queued:
             changes |= request_change(request_id, None)
     return Change(changes, state.facts.expected("version", LAST_REQUEST_KEY))
 
@@ -186,7 +188,8 @@ def _has_run_for(state: JobState, time_ms: int) -> bool:
         return False  # The run failed and left its work to a later try, which an edit may have replaced since.
     if newest.slot_ms == time_ms:
         return True
-    # An unfinished extra run does not count as doing the one-off's work, because its failure would not be listed.
+    # Do not rely on an unfinished extra run for the one-off's work. A failed extra run is never listed as missing, so
+    # no repair would make up for it.
     does_the_work = newest.status == "success" or (newest.status == "running" and not newest.is_extra)
     return does_the_work and later_tries.one_off_time_ms(newest) == time_ms
 

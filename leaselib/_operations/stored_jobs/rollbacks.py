@@ -20,7 +20,7 @@ class _RollbackSentinel:
     delete_job: Callable[[], bool]
 
     def __call__(self) -> None:
-        """Do nothing. `captureOnCommitCallbacks` calls this, although the test's transaction is still rolled back."""
+        """Do nothing. A call is no sign of a commit, because `captureOnCommitCallbacks` calls this without one."""
 
 
 class TestCaseRollbacks:
@@ -48,6 +48,7 @@ class TestCaseRollbacks:
             if id(sentinel) in waiting:
                 continue
             has_existed = sentinel.delete_job()
-            # Keep the sentinel until a call finds the job gone, because the test's store can roll a deletion back too.
+            # Keep the sentinel until `delete_job` finds the job gone. The Django test store can make the deletion
+            # part of the open transaction, so a later rollback can bring the job back.
             if not has_existed:
                 self._sentinels.remove(sentinel)

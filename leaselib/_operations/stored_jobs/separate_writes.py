@@ -1,8 +1,8 @@
 """Write enqueued jobs outside the caller's transaction, and name those that may be lost.
 
-The caller has usually committed its rows by now, so a job is lost if the process ends first. Many jobs therefore go in
-batches. The jobs of a batch often get equal due times. A handler's jobs with equal times are found in the order of
-their names, which `_model.generated_names` makes the order of one process's `enqueue` calls.
+The caller has usually committed its rows by now, so a job is lost if the process ends before the write. To finish
+sooner, many jobs are written in batches. The jobs of a batch often get equal due times, but a handler's jobs still keep
+the order of the `enqueue` calls: ties are broken by name, and `_model.generated_names` numbers a process's names.
 """
 
 from __future__ import annotations
@@ -134,7 +134,9 @@ def _write_with_retries(store: Storage, puts: Sequence[Put], timeout: float) -> 
     timeout_ms = timeout * 1000
     # Do not retry if a job could run and expire meanwhile, because the retry would store and run it again.
     may_expire = any(put.retention_ms < 2 * timeout_ms for put in puts)
-    give_up_ms = clock.SYSTEM.boot_ms() + timeout_ms / 2  # A write that times out ends after this, so is not retried.
+    # Retry only in the first half of the timeout. A write that has timed out is then not repeated, so the caller does
+    # not wait that long twice.
+    give_up_ms = clock.SYSTEM.boot_ms() + timeout_ms / 2
     for retries in itertools.count():
         try:
             StoredJobs(store, connection=None, timeout=timeout).put(*puts)
@@ -145,7 +147,8 @@ def _write_with_retries(store: Storage, puts: Sequence[Put], timeout: float) -> 
             if retries == 0:
                 continue  # One lost connection is no outage.
             may_be_restarting = store._outage.note_failure(now_ms)
-            has_slept_enough = retries * _RETRY_INTERVAL_MS > RESTART_MS  # A test may have frozen the clock.
+            # Limit the number of retries as well as their time, because a test may have frozen the clock.
+            has_slept_enough = retries * _RETRY_INTERVAL_MS > RESTART_MS
             if not may_be_restarting or has_slept_enough:
                 raise
             clock.sleep(_RETRY_INTERVAL_MS / 1000)
