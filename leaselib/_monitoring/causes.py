@@ -44,7 +44,9 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     unavailable = f"unable to reach the store; {last.name} was last seen at {format_utc(last.seen)}"
     if job.handler is None:
         cause = f"The instances with {subject} ({len(running)}) may be busy or {unavailable}."
-    else:  # With short jobs, a report rarely shows every thread busy, so free threads do not rule out a backlog.
+    else:
+        # Stored jobs can pile up. If they are short, a presence report rarely catches every thread busy, so free
+        # threads do not rule out a backlog.
         other = "check the store's speed" if busy else f"the instances may be {unavailable}"
         cause = f"If many jobs are due, it is behind a backlog. {load} {remedies.BACKLOG} If few jobs are due, {other}."
     return Cause(f"No instance started this run. {cause}", waits_for_worker=busy > 0)

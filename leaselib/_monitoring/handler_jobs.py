@@ -104,7 +104,10 @@ class ArgumentScan:
         return self._term.matches(definition.kwargs) or name_matches(record.job, self._term.text)
 
     def _batches(self) -> Iterator[tuple[str, ...]]:
-        """Yield the names to read. On a slow store, listing them all would leave no time to read the first ones."""
+        """Yield the names to read: one page at once, and then the rest.
+
+        On a slow store, listing all names first could use up the time before any job is read.
+        """
         queries = _queries(self._handler, self._state)
         first = self._first_names(queries[0])
         yield from batched(_in_reading_order(first, self._handler, self._state), JOBS_PER_READ)
@@ -117,7 +120,7 @@ class ArgumentScan:
         yield from batched(_in_reading_order(others, self._handler, self._state), JOBS_PER_READ)
 
     def _first_names(self, query: FindJobs) -> list[str]:
-        """Return the names to search first: the index's first page or, for finished jobs, its last and newest."""
+        """Return the index's first page of names. For finished jobs, return the last page, which has the newest."""
         listing = self._listing
         offset = 0
         if self._state == "finished":
@@ -136,7 +139,7 @@ class ArgumentScan:
 
 def _queries(handler: str, state: HandlerJobState) -> list[FindJobs]:
     """Return the index ranges that contain the handler's jobs in a state."""
-    if state == "waiting":  # A handler's index lacks its jobs that are paused without an end.
+    if state == "waiting":  # The `due` index lacks indefinitely paused jobs, so find those in the `paused` index.
         return [FindJobs("due", handler), FindJobs("paused", min_ms=MAX_TIME_MS)]
     if state == "finished":  # A finished job waits for its deletion, so it has an expiry time.
         return [FindJobs("expires")]

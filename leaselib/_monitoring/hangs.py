@@ -12,7 +12,10 @@ from leaselib._model.views import Instance
 
 
 def hung_jobs_of(instance: Instance) -> list[str]:
-    """Return the jobs with a hung call on a running instance. For earlier releases, fall back to `hung`."""
+    """Return the jobs with a hung call on a running instance.
+
+    Older releases do not report `hung_calls`. So fall back to `Instance.hung`, which can also name handlers.
+    """
     if not instance.alive or instance.report is None:
         return []
     return sorted({job for job, _ in instance.report.hung_calls}) or list(instance.hung)
@@ -25,6 +28,7 @@ def instances_to_restart(fleet: Fleet) -> list[str]:
 
 def jobs_with_hung_calls(fleet: Fleet) -> list[str]:
     """Return the jobs whose own calls are hung on a running instance."""
-    in_code, _ = fleet.hung()  # Ignore the hung handlers, because their other jobs only wait for the hung calls.
+    # `fleet.hung` also returns handlers. Ignore them, because a handler's name does not say which of its jobs hang.
+    in_code, _ = fleet.hung()
     calls = [call for instance in fleet.running if instance.report for call in instance.report.hung_calls]
     return sorted({*in_code, *(job for job, _ in calls)})

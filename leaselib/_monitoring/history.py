@@ -35,7 +35,8 @@ def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout:
     state = store.job_states([job.name], 1, timeout)[job.name]
     if isinstance(state, StoreError):
         raise state
-    runs = store.runs(job.name, limit + CONTEXT_RUNS, timeout=timeout)  # Read last, so that no new run is a gap.
+    # Read the runs after the record. Otherwise a slot that starts between the two reads would look like a gap.
+    runs = store.runs(job.name, limit + CONTEXT_RUNS, timeout=timeout)
     gaps = find_gaps(state, runs, to_ms(now), covers_missed=success_covers_missed(job))
     skip = last_harmless_skip(job)
     # Add the last recorded skip if `find_gaps` could not derive it, for example because the schedule is custom.

@@ -35,7 +35,7 @@ WHEN_TO_CANCEL = (
 
 
 def advise_store_check() -> str:
-    """Return what to do if an instance only seems to be missing. It may be unable to write its presence report."""
+    """Advise a check of the store, because a running instance looks absent if it cannot write its presence report."""
     return f"If an instance is running, the store may be full or read-only: {suggest_command('check')} tests that."
 
 

@@ -32,7 +32,7 @@ def advice_for(job: JobView, now: datetime) -> RerunAdvice:
 
 
 def advice_by_name(listing: JobListing, jobs: Iterable[DefinedJob]) -> dict[str, RerunAdvice]:
-    """Return what `advice_for` does, for jobs that have no view. Omit those for which a repair would make no call."""
+    """Like `advice_for`, but for jobs that have no view. Omit those for which a repair would make no call."""
     by_name = {job.state.job: job for job in jobs}
     return {
         name: "next-success" if _needs_only_next_success(listing, by_name[name]) else "rerun"
@@ -58,7 +58,7 @@ def advice_on_lost_slots(listing: JobListing) -> RerunAdvice | None:
 
 
 def success_covers_missed(job: JobView) -> bool:
-    """Return whether a job in code has that option, or a stored job has it from its handler."""
+    """Return whether a job in code has `covers_missed`, or a stored job has that option from its handler."""
     if job.handler is not None and any(version.options.get("covers_missed") for version in job.versions):
         return True
     return job.covers_missed
@@ -72,7 +72,7 @@ def next_success_is_enough(job: JobView, now: datetime) -> bool:
 
 
 def _needs_only_next_success(listing: JobListing, job: DefinedJob) -> bool:
-    """Return what `next_success_is_enough` does, for a job that has no view."""
+    """Like `next_success_is_enough`, but for a job that has no view."""
     now_ms = listing.now_ms
     if job.dropped or kinds.of_job(job.state, listing.fleet) != "covers-missed":
         return False
@@ -82,5 +82,8 @@ def _needs_only_next_success(listing: JobListing, job: DefinedJob) -> bool:
 
 
 def _runs_once_started(schedule: Schedule | None, now: datetime, *, is_paused: bool) -> bool:
-    """Return whether a job without a next slot lacks only a running instance, which a rerun would need too."""
+    """Return whether a job will run again as soon as an instance is running.
+
+    A job in code shows no next slot while it has no instance. A rerun would need an instance too, so it would not help.
+    """
     return not is_paused and schedule is not None and has_slot_after(schedule, now)

@@ -117,7 +117,10 @@ def _status_of_idle_job(job: JobView) -> Status:
 
 
 def has_hung_call(job: JobView) -> bool:
-    """Return whether a job's own call is hung. For a stored job, `hung_on` can be due to its handler's other jobs."""
+    """Return whether a job's own call is hung.
+
+    `hung_on` counts only for a job in code. A stored job also has it set if other jobs of its handler are hung.
+    """
     return bool(job.hung_calls_on or (job.hung_on and job.handler is None))
 
 

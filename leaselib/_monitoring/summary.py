@@ -19,7 +19,7 @@ MAX_CAUSES = 4
 """The jobs of a handler in one state form at most this many groups. The last takes all the rarer errors."""
 _UNEVENTFUL = (Status.WAITING, Status.FINISHED, Status.OK)
 _GROUP_STATES = {Status.NEEDS_RERUN: "to rerun", Status.NO_INSTANCE: "without an instance"}
-"""The states whose labels cannot follow a number."""
+"""Replacements for the labels that read badly after a number: "3 to rerun" instead of "3 needs rerun"."""
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,8 @@ A survey reads two sets of jobs:
   name of such a filter, for example `failed`.
 
 The first survey reads all of these jobs. Later ones read those whose flags have changed, and a few others.
-`survey_selection` chooses the jobs, and this module keeps what was read.
+`survey_selection` chooses the jobs. This module has three caches: `_FlagSampler` for the records of flagged jobs,
+`_RosterCache` for the roster's names, and a `RollingCache` for the view of each job.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 
 FLAGS_READ_BY_COUNTING: tuple[JobFilter, ...] = ("hung", "blocked", "overdue", "lost", "running")
-"""The flags whose jobs the listing reads anyway, to count them."""
+"""The flags that are sampled anew in each survey. That costs little, because `JobListing.counts` usually has to read
+these jobs anyway, and the listing remembers them."""
 MAX_FLAGGED_JOBS = 100
 """In a large store, how many jobs of one handler with one flag are read."""
 ROSTER_TTL_MS = 5_000
@@ -46,8 +48,8 @@ ROSTER_TTL_MS = 5_000
 class _FleetState(NamedTuple):
     """The facts that can change the state of many jobs at once, so that a change invalidates all cached views.
 
-    `programs` says which jobs the running instances can run. Each item is an instance group, which stands for a set of
-    jobs in code, together with the instance's handlers.
+    `programs` says which jobs the running instances can run. Each item is a pair: an instance's group, which identifies
+    its set of jobs in code, and the names of its handlers.
     """
 
     programs: set[tuple[str | None, Collection[str]]]
@@ -55,7 +57,7 @@ class _FleetState(NamedTuple):
 
 
 class _RosterBasis(NamedTuple):
-    """Values that each survey has without further reads. If one of them changes, the cached roster is outdated."""
+    """The key of the cached roster, which is outdated if any value changes. Getting these values costs no reads."""
 
     total: JobCount
     paused: JobCount
@@ -108,6 +110,7 @@ class Surveyor:
         names = [*roster.names, *flagged.flags_by_job]
         fingerprints = {name: (fleet_state, flagged.flags_by_job.get(name)) for name in names}
         jobs = [job for job in self._views.refresh(fingerprints, read, self._watched).values() if _exists(job)]
+        # An unread job can have missing work if it is recurring, or if it is flagged but was beyond the limit.
         may_hide_work = not is_complete and (roster.may_omit_recurring or bool(flagged.capped_handlers))
         survey = Survey(jobs, is_complete, roster.backlogs, flagged.capped_handlers, roster.handlers, may_hide_work)
         self._watched = jobs_to_watch(survey, now)
@@ -127,7 +130,8 @@ class _FlagSampler:
             for flag in FLAGS_READ_BY_COUNTING
             if counts[flag].value
         }
-        # Counting does not read these jobs, and many can stay for weeks. So each is read only when it gets the flag.
+        # `JobListing.counts` does not normally read the failed and paused jobs, and many can stay so for weeks. So read
+        # each of them only once, when it gets the flag.
         lasting: dict[JobFilter, FindJobs] = {
             "failed": FindJobs("failed"),
             "paused": FindJobs("paused", min_ms=listing.now_ms + 1),

@@ -1,4 +1,13 @@
-"""Choose the jobs that a survey reads. Nothing here keeps state. `survey` defines the terms and has the caches."""
+"""Choose the jobs for a *survey*: the limited set that is read for `status` and the dashboard's first page.
+
+The module `survey` calls these functions, and caches their results. In a store that is too large to read in full:
+
+1. `select_flagged` chooses among the jobs with a *flag*, which is a filter such as `failed`, `paused` or `running`.
+2. `discover_handlers` and `list_waiting_jobs` find each handler's next jobs, so that a healthy handler gets a row too.
+   These jobs and the jobs in code form the *roster*, which is read whatever the jobs' states are.
+3. `may_omit_recurring_jobs` decides whether the summary must admit that an unread job may have missing work.
+4. `jobs_to_watch` chooses the jobs that the next survey reads again even if their flags have not changed.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +82,7 @@ def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[st
 
 
 def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[str]) -> bool:
-    """Return whether a job outside the roster may be recurring, and so have a failed slot that no index shows.
+    """Return whether `roster` may lack a recurring job, which could have a failed slot that no index shows.
 
     A recurring job leaves the `failed` index at its next success. Only the names are checked: a name with the checksum
     that `enqueue` generates belongs to a one-off. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.

@@ -57,7 +57,9 @@ def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[dateti
         return end - lease, False  # The attempt counts as ended one lease after its last heartbeat.
     was_cancelled = attempt.outcome == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
     may_not_have_returned = was_cancelled or attempt.outcome in (None, "interrupted")
-    if may_not_have_returned and end >= run.lease_end:  # The lease ended first, so `end` says nothing about the call.
+    # In these cases, `end` is the present, or the time at which the store ended the run. If the lease was over by then,
+    # the call may have stopped long before `end`, so judge by the lease.
+    if may_not_have_returned and end >= run.lease_end:
         if run.released:
             return run.lease_end, True  # The runner ended the lease itself, to hand the run over.
         return run.lease_end - lease, False  # This is the time of the last heartbeat.
