@@ -55,15 +55,15 @@ class Call(Generic[T]):
         self.error: BaseException | None = None
         self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function
-        # The function's `repr` may show a password, so hide the variable from error reporters such as Sentry. They see
-        # this frame if no thread can start, because the function's error is then chained to the RuntimeError below.
+        # Delete the variable, because its `repr` may show a password, and error reporters such as Sentry record
+        # variables. They see this frame if `spawn` fails below, and the function then raises in the `except` block.
         del function
         self._pid = os.getpid()
         self._started_ms = clock.SYSTEM.boot_ms()
         try:
             threads.spawn(thread_name, self._run)
         except RuntimeError:
-            # Threads cannot be started during interpreter shutdown, when runs may still have to be handed over.
+            # No thread can start during interpreter shutdown. Call without a deadline, so runs can be handed over.
             self._run()
 
     def is_reusable(self) -> bool:

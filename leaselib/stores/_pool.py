@@ -5,8 +5,8 @@ every round trip four times as long. So when a read-only call gets a connection,
 read-only calls to its own batch. Those calls are its *passengers*. A call that writes is never a passenger: if its
 sender were interrupted, nobody would know whether the write had been executed.
 
-The pool has no mutex, because a signal handler could interrupt its holder, and one created before gevent's patching
-would block every greenlet. Each change to the shared state is a single atomic operation on a list or dict instead.
+The pool has no mutex. A signal handler could interrupt the thread that holds it, and a mutex created before gevent's
+patching would block every greenlet. Instead, each change to the shared state is one atomic operation on a list or dict.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from leaselib.stores._connection import Connection, Deadline
 
 MAX_IDLE_CONNECTIONS = 4
 MAX_PASSENGERS = 24
-"""How many waiting calls another may take along. This bounds how much they can delay it."""
+"""How many passengers one call may take along. This bounds how much they can delay that call."""
 RECHECK_S = 0.25
 """How often a waiting call looks for a free connection, even if it is not first in the queue.
 
-The first call cannot take the connection while a signal handler has interrupted its thread.
+Waking the first call is not enough: it cannot take the connection while a signal handler has interrupted its thread.
 """
 
 
@@ -129,7 +129,7 @@ class ConnectionPool:
                 if not was_woken:
                     if left_s <= RECHECK_S:
                         raise self._exhausted_error(call)
-                    call.is_passenger = False  # Its sender may be stuck, and reading twice is harmless.
+                    call.is_passenger = False  # Stop relying on a sender that may be stuck. Reading twice is harmless.
                     if left_s < call.deadline.seconds / 2:
                         # Half of the call's time is gone, so let newer calls go first. In strict order, an overloaded
                         # pool would serve each call just before its deadline, with too little time to succeed.
@@ -190,8 +190,8 @@ class ConnectionPool:
             connection.close()  # An interrupted connection may still have a response pending.
             raise
         # Use the connection that worked last for the next call, even if it has broken since and must reconnect. The
-        # other idle connections are worse choices. The server may be refusing additional connections. And after a
-        # failover, they still lead to the old server, which they notice only when they are used.
+        # other idle connections may have failed to connect, and the server may still refuse additional ones. After a
+        # failover, they may still lead to the old server, so trying each in turn would fail one call per connection.
         if responses and not isinstance(responses[0], StoreError):
             self._last_working = connection
         if connection is self._last_working:

@@ -28,8 +28,8 @@ class Resolver(Generic[T]):
         """Return the addresses, with those that have failed at the end, or raise OSError."""
         # If there are addresses to fall back on, leave most of the time for connecting to them.
         call = self._call.run(Deadline(deadline.left() / 4) if self._known else deadline)
-        # None means that the lookup has not returned yet. `timed_out` means that it has, but too late for an earlier
-        # caller. DNS is slow in both cases, so ignore any error. Only a prompt error overrides the known addresses.
+        # While DNS is slow, use the known addresses. It is slow if the lookup has not returned yet (None), or if this
+        # call has joined a lookup on which an earlier caller gave up (`timed_out`). Ignore the error of such a lookup.
         if self._known and (call is None or call.timed_out):
             return self._failed_last(self._known)
         if call is None:
