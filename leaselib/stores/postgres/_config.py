@@ -70,7 +70,7 @@ class PostgresConfig:
 
     @property
     def hosts(self) -> list[str]:
-        """The hosts that the URL or the environment names. Only libpq reads those of a service file."""
+        """The hosts that the URL or the environment names, but not those in libpq's `pg_service.conf`."""
         return list_hosts(
             self.parameters.get("host", os.environ.get("PGHOST", "")),
             self.parameters.get("hostaddr", os.environ.get("PGHOSTADDR", "")),
@@ -172,7 +172,9 @@ def _split_query(query: str) -> tuple[dict[str, str], str]:
         elif pair:
             remaining.append(pair)
 
-    # Refuse a URL that looks like Prisma's. For one with further options of leaselib, see `needs_confirmation`.
+    # Prisma's URLs have `schema=public`, so refuse a URL with no other option of leaselib as probably copied. The
+    # message names the harm. A URL with further options was written for leaselib, and may name an existing store, so
+    # `needs_confirmation` only keeps it from creating a new one.
     if options == {"schema": "public"}:
         raise ConfigurationError(UNCONFIRMED_PUBLIC_SCHEMA)
     return options, "&".join(remaining)

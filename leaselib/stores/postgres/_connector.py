@@ -78,7 +78,11 @@ class Connector:
 
 
 def _combine(targets: Sequence[Target], errors: Sequence[Error]) -> Error:
-    """Merge the errors of several addresses. If their SQLSTATEs differ, the result is a transient error."""
+    """Merge the errors of several addresses, and keep their SQLSTATE if they agree on it.
+
+    Otherwise the result is transient. It counts as a rejection, which suggests a wrong configuration, if every server
+    has rejected the client. If not, it has no SQLSTATE and counts as an outage.
+    """
     messages = dict.fromkeys(str(error) for error in errors)
     combined = OperationalError("; ".join(messages))
     sqlstates = {error.sqlstate for error in errors}
@@ -103,6 +107,7 @@ def _has_every_server_rejected(targets: Sequence[Target], errors: Sequence[Error
             rejected.add((server, is_ipv6))
         else:
             unavailable.add((server, is_ipv6))
-    # One name can stand for several servers. Ignore its rejection if it is also unavailable over the same protocol.
+    # A host name can have several addresses of one protocol, such as two IPv4 addresses. If one rejects the client and
+    # the other is unavailable, the second may still accept it later, so the name does not count as having rejected it.
     rejected -= unavailable
     return all((server, not is_ipv6) in rejected for server, is_ipv6 in unavailable)

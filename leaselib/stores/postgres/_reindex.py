@@ -20,7 +20,7 @@ def reindex(session: Session, config: PostgresConfig, timeout_s: float) -> Itera
 
     def call(function: str, after: str) -> str:
         arguments = f"{session.quote_literal(config.namespace)}, {session.quote_literal(after)}, {REINDEX_BATCH}"
-        # Override the role's default isolation level: after locking a job, the repair must see its current metadata.
+        # Override the role's default isolation level: after locking a job, the function must see its current metadata.
         sql = (
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "
             f"SELECT {quote_identifier(config.schema)}.{function}({arguments})"

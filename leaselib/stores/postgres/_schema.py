@@ -11,7 +11,8 @@ An existing database receives an edit only when `VERSION` increases. To change w
    includes its clients.
 2. Put changes to tables and types in a new file.
 3. Edit functions in place. Running instances of older releases then call the new code. If they need the old arguments
-   or behavior, change the number in the function's name to the new version.
+   or behavior, rename the function: each name ends in a schema version, so `confirm_8` becomes `confirm_<VERSION>`.
+   The old function then stays in existing databases.
 
 An upgrade drops no function: an instance that was overlooked in a deploy must still be able to finish its runs, which
 would otherwise start again.

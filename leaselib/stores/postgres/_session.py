@@ -4,7 +4,8 @@ psycopg's `execute` waits indefinitely for a frozen server, and its `connect` ca
 This module therefore drives psycopg's non-blocking libpq interface. It never cancels a query, because PostgreSQL
 reports a cancelled wait for a synchronous standby as a successful commit.
 
-The session reports each reply with `note_reply`, which extends the deadline inside a `Patience` block (see `Deadline`).
+The session calls `note_reply` after each reply. For an instance's own requests, that extends the deadline, so that they
+also succeed on a server that is slow but keeps answering (see `Deadline`).
 """
 
 from __future__ import annotations
@@ -64,7 +65,8 @@ class Session:
             self.close()
             raise
         if role is not None:
-            # A pooler rejects a role among the startup parameters, and may not keep one that is set for the session.
+            # Set the role again in every query. A pooler rejects a role among the startup parameters, and can lose a
+            # role that was set for the whole session.
             self._set_role_sql = f"SET LOCAL ROLE {self.quote_literal(role)}; "
 
     def close(self) -> None:

@@ -21,7 +21,7 @@ RETRY_DELAY_S = 1.0
 
 def migrate(session: Session, schema: str, deadline: Deadline, *, needs_confirmation: bool = False) -> None:
     """Apply the missing migrations. Retry after a lock conflict while the deadline allows a full attempt."""
-    # Each reply from the server may extend `deadline`, even a lock error. So the retries need a fixed one to end.
+    # Limit the retries with a fixed deadline. Each reply may extend `deadline`, even a lock error, so it may not pass.
     retry_deadline = Deadline(deadline.left(), is_fixed=True)
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_exception(_is_lock_conflict),
@@ -62,7 +62,8 @@ def schema_command(config: PostgresConfig) -> str:
     if config.schema != _schema.DEFAULT_SCHEMA:
         url += f"?schema={config.schema}"
     if config.schema == "public":
-        # A URL whose only option is `schema=public` is refused, so add a second one. `create`, with any value, counts
-        # as the user's consent to that schema. If the user has not consented, add `namespace` instead.
+        # Add a second option, because `_config` refuses `schema=public` alone, which usually comes from a Prisma URL.
+        # `create`, with any value, confirms that the tables belong in `public`. If the user has not confirmed that, add
+        # `namespace` instead. The printed SQL then upgrades existing tables, but refuses to create them.
         url += f"&namespace={quote(config.namespace)}" if config.needs_confirmation else "&create=0"
     return f"leaselib schema {shlex.quote(url)} --grant ROLE"
