@@ -10,8 +10,9 @@ that checkpoint records frames as copied that are not, which corrupts the databa
 does not prevent this, because it continues without the write lock if it cannot get it. We therefore take two steps:
 
 1. Copy the commits while a second connection holds the write lock, so that no writer can restart the log.
-2. Empty the log while a read transaction is open that began after step 1 had copied every commit. Such a reader uses
-   only the database file. SQLite therefore lets no checkpoint copy or record anything, but allows emptying the log.
+2. Begin a read transaction before that lock is released, and then empty the log. The database file has every commit
+   when this reader begins, so the reader does not use the log. While such a reader is open, SQLite lets no checkpoint
+   copy frames or record them as copied, but still allows emptying the log.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ MAX_WAIT_FOR_PAUSE_S = 60.0
 Occasion = Literal["read", "write", "claim"]
 """What a transaction does. For each occasion, a connection checkpoints at most once per `INTERVAL_S`.
 
-The occasions are timed separately, so that a recent poll cannot prevent the checkpoint after a claim (see `run`).
+The occasions are timed separately, so that a recent read cannot prevent the checkpoint after a claim (see `run`).
 """
 
 
@@ -64,8 +65,9 @@ class Checkpointer:
     def prepare(self) -> None:
         """Remember whether the log is empty. If it is, drop SQLite's cached pages, in case a backup was restored.
 
-        In WAL mode, SQLite does not notice a backup that is copied over the file, and would write cached pages into it.
-        If the log is not empty, dropping them would not help, because SQLite applies the log to the backup.
+        Suppose that someone copies a backup over the database file. In WAL mode, SQLite does not notice, and would
+        write its outdated cached pages into the restored file. If the log is not empty, dropping the cache would not
+        help, because SQLite also applies the log to the restored file.
         """
         with suppress(OSError):  # The transaction deals with a deleted file.
             self._log_was_empty = not self._wal_path.stat().st_size

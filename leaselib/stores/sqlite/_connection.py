@@ -75,7 +75,8 @@ class SQLiteConnection:
         try:
             if all(is_read(request) for request in requests):
                 return self._read(partial(self._execute_requests, requests, limit_s=None), deadline_s)
-            # A claim is checkpointed more eagerly than other writes, because its job may be about to copy the file.
+            # The claimed job may be a backup that copies the database file, which lacks the commits in the -wal file.
+            # So `_checkpointer` treats a claim as more urgent than other writes.
             occasion: Occasion = "claim" if ClaimRequest in map(type, requests) else "write"
             while remaining := requests[len(responses) :]:
                 work = partial(self._execute_requests, remaining, limit_s=MAX_WRITE_TRANSACTION_S)
@@ -118,8 +119,8 @@ class SQLiteConnection:
         except sqlite3.Error as error:
             if not (is_locked(error) or needs_reopening(error)):
                 raise
-        # Retry without the advisory lock, which goes to an arbitrary process. The retry delays then decide who is next,
-        # and the writer that has waited longest retries most often.
+        # Retry without the advisory lock, because it is not fair: any waiting process may get it next. The retry delays
+        # are fairer, because the writer that has waited longest retries most often.
         retry = partial(self._try_transaction, transaction, use_advisory_lock=False)
         return _locking.retry_while_locked(retry, waiting_since_s=started_s, deadline_s=deadline_s)
 
