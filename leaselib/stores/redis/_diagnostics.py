@@ -227,7 +227,8 @@ def check_eviction(info: ServerInfo) -> Finding:
         return warning("eviction", found, "Make sure that eviction is off in your provider's settings.")
     if not _can_evict_jobs(info):
         return ok("eviction", found)
-    report = warning if info.text("maxmemory") == "0" else error  # A service may hide its limit.
+    # Only a server that reports "no limit" gets a mere warning. A service that omits the field may still have a limit.
+    report = warning if info.text("maxmemory") == "0" else error
     advice = (
         "A full server silently deletes keys of any database: stored jobs then never run, and finished runs can start "
         "again. Set maxmemory-policy to noeviction. On a managed service, turn eviction off in its settings. If a "
@@ -314,7 +315,7 @@ def _check_replicas(info: ServerInfo, wait_replicas: int) -> Finding:
 
 
 def evaluate_transport(config: RedisConfig) -> Finding:
-    """Check encryption. Local sentinels and cluster nodes do not count as local: they may point to remote servers."""
+    """Check encryption. A sentinel or cluster node on this machine is not exempt: it may point to remote servers."""
     is_local_server = config.mode is Mode.STANDALONE and is_this_machine(config.addresses[0].host)
     remedy = "use rediss://, rediss+sentinel:// or rediss+cluster://, with ?ssl_ca_certs=FILE if needed"
     if config.tls:

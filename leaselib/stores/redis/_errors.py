@@ -19,9 +19,9 @@ ACL_RULES = (
 )
 """All permissions that the store uses.
 
-An ACL that was written for an earlier leaselib release may lack the last five. The oldest ACLs also lack SREM.
-Reading the due stored jobs needs ZRANGEBYLEX. The warning about eviction needs INFO. Every other use has a slower
-fallback.
+An ACL that was written for an earlier leaselib release may lack ZRANGEBYLEX, ZLEXCOUNT, ZCOUNT, SCARD and INFO, and the
+oldest ACLs also lack SREM. Without ZRANGEBYLEX, instances cannot find the stored jobs that are due. Without INFO, they
+cannot warn about eviction or memory usage. All other uses of these six commands have a slower fallback.
 """
 
 REINDEX_ACL_RULES = "+scan +hscan +sscan +zscan"
@@ -179,7 +179,7 @@ def malformed_data_error(detail: str, *, job: str | None, key: str) -> StoreErro
     """Describe stored data that cannot be parsed. Never use this for a command that the server refused."""
     detail = detail[:_MAX_DETAIL_LENGTH]
     if job is None:
-        # An error without `job` would count as an outage of the whole store.
+        # Pass the key as `job`, because an error without `job` would count as an outage of the whole store.
         return StoreError(f"Key {key!r} is malformed: {detail}. Check whether another program writes to it.", job=key)
     if detail.startswith("unsupported layout version"):
         return StoreError(f"Job {job!r} is stored in an {detail}. Upgrade leaselib to read it.", job=job)

@@ -79,7 +79,7 @@ class ScriptExecutor:
             self._ignores_memory_limit = False
 
     def on_indexes(self, *arguments: object) -> Operation:
-        """Return an operation on the index keys, which are declared together with the job set."""
+        """Return an operation on the job indexes. `_build_command` recognizes its key, and adds all index keys."""
         return Operation(self._job_set, arguments)
 
     def on_job(self, job: str, *arguments: object) -> Operation:

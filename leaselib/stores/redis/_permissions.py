@@ -1,7 +1,9 @@
 """Find the commands that a server lacks or denies to the user, by trying each in a form that changes nothing.
 
-`ACL DRYRUN` and `ACL GETUSER` are for administrators. A server checks permissions before it looks at a command's
-arguments, its key's node or its own memory, so any other error means that the command is permitted.
+The server cannot simply be asked, because `ACL DRYRUN` and `ACL GETUSER` need an administrator's permissions.
+
+A probe may fail for another reason than a permission, such as a wrong argument, a key on another node or a full server.
+The server checks permissions before all of those, so such an error shows that the command is permitted.
 """
 
 from __future__ import annotations
@@ -30,7 +32,8 @@ def check_commands(config: RedisConfig, connection: NodeConnection, deadline: De
     for name, probe in _probes(config, keyspace).items():
         if probe[0] in ("EVAL", "EVALSHA", "WAIT"):
             probes[name.upper()] = probe
-        elif name not in _HAVE_FALLBACKS and name != "asking":  # A service that hides its shards needs no ASKING.
+        # Do not require ASKING. A Redis Cluster has it, and a service that shards behind a proxy does not need it.
+        elif name not in _HAVE_FALLBACKS and name != "asking":
             probes[f"{name.upper()} in scripts"] = (*in_script, *probe)
     replies = connection.call_all(probes.values(), deadline)
     missing = [name for name, reply in zip(probes, replies, strict=True) if is_unsupported(reply)]
@@ -48,9 +51,10 @@ def check_permissions(config: RedisConfig, connection: NodeConnection, deadline:
     replies = connection.call_all(probes.values(), deadline)
     denied = [name for name, reply in zip(probes, replies, strict=True) if is_refusal(reply)]
     if not {"eval", "get"}.isdisjoint(denied) and "sadd" in denied:
-        denied.remove("sadd")  # Its probe needs those.
+        denied.remove("sadd")  # The probe of SADD uses EVAL and GET, so its refusal proves nothing.
     _job_set, *index_keys = keyspace.index_keys()
-    # Only stored jobs are in `due`, and all its scores are 0. This finds one without needing ZRANGEBYLEX.
+    # Look for a stored job in the index `due`, which has no other jobs. Do not use ZRANGEBYLEX, because it may be the
+    # denied command. All scores in `due` are 0.
     due = connection.call("ZRANGEBYSCORE", index_keys[INDEX_NAMES.index("due")], 0, 0, "LIMIT", 0, 1, deadline=deadline)
     return evaluate_permissions(denied, has_stored_jobs=isinstance(due, list) and bool(due))
 

@@ -74,7 +74,7 @@ class EntryChecker:
     def inspect(self, indexed: Mapping[str, Entries]) -> None:
         """Record the entries that each of these jobs should have, or that it is unavailable."""
         deadline = self._deadline
-        if self._sharded:  # A frozen node must leave time to answer from the others.
+        if self._sharded:  # Do not wait long for a frozen node, so that time remains to answer from the other nodes.
             deadline = deadline.brief(min(deadline.left() / 2, 2 * BRIEF_TIMEOUT_S))
         for job, result in zip(indexed, inspect_jobs(self._executor, indexed, deadline), strict=True):
             if not isinstance(result, StoreError):
@@ -109,7 +109,8 @@ class EntryChecker:
         return [job for job in jobs if job not in self._findings.corrections.unavailable]
 
     def _needs_rewrite(self, job: str, stored: Entries) -> bool:
-        # A job in `damaged` is marked or unindexed, and stays a suspect until it is rewritten. So rewrite it anyway.
+        # Rewrite a job in `damaged` even if its entries are right. Only a rewrite removes its mark or records it as
+        # indexed, so later searches would otherwise check it again.
         return stored != self._findings.expected[job] or job in self._suspects.damaged
 
     def _note_jobs_on_failed_nodes(self, jobs: Sequence[str]) -> None:

@@ -53,7 +53,9 @@ def store_entries(
 ) -> Operation:
     """Return the operation that stores a job's entries, and removes the job's marks that have the tokens in `marks`.
 
-    A *mark* asks readers to check the job. Its token, if any, identifies the batch that set it (see `upkeep`).
+    A *mark* tells readers that the job's entries may be outdated. A writer sets one with its own token before it
+    changes the job (see `upkeep`). The marks with other tokens stay, because their writes may still be to come.
+
     If the stamp is no longer `read_stamp`, nothing is stored. `mark_on_conflict` then marks the job for a later check.
     """
     return executor.on_indexes("store_entries", job, read_stamp, new_stamp, entries, marks, mark_on_conflict)

@@ -26,7 +26,7 @@ from leaselib.stores.redis._transport.router import Command
 
 PAGE_SIZE = 250
 SAMPLED_JOBS = 1000
-"""How many jobs a quick check examines. After a change of the URL, all stored jobs are stranded."""
+"""How many jobs a quick check examines. A sample is enough, because a change of the scheme strands all stored jobs."""
 
 
 def check_other_scheme(
@@ -37,7 +37,8 @@ def check_other_scheme(
         deadline = get_deadline()
         jobs = _read_other_index(config, executor, offset, deadline)
         suspects = _only_stranded(executor, jobs, deadline)
-        if stranded := _only_stranded(executor, suspects, deadline):  # A concurrent edit can mislead one comparison.
+        # Compare the suspects a second time, because a concurrent edit can make a job look stranded for a moment.
+        if stranded := _only_stranded(executor, suspects, deadline):
             return [_report(config, stranded[0])]
         if len(jobs) < PAGE_SIZE:
             break

@@ -1,5 +1,12 @@
 """Answer FindJobs from the indexes, after checking the entries that may be wrong.
 
+An *entry* is a job's time in one index. Entries can be wrong, because a sharded store writes them separately from the
+job, and missing, because release 0.1 wrote none. A *check* compares a job with its entries, and rewrites the wrong ones
+in the store. If it cannot, as for a read-only user, it records *corrections* that apply only to this search. A job is
+*unavailable* if it cannot be checked, because its cluster node has failed.
+
+A search takes three steps:
+
 1. Read each request's *page*, which is the part of an index that it asks for, together with the *suspects*, which are
    the jobs whose entries may be wrong.
 2. Check the suspects.
@@ -41,7 +48,7 @@ _ALL_MEMBERS = (0, -1)  # An offset and a limit.
 
 class _Page(NamedTuple):
     result: Result | StoreError
-    revision: int  # That of the findings when the page was read.
+    revision: int  # `Findings.revision` when the page was read. It increases whenever a check finds something wrong.
 
 
 class IndexSearch:
@@ -109,7 +116,8 @@ class IndexSearch:
         for _ in range(MAX_PAGE_READS):
             found = self._answer_from_page(request, page)
             if request.index_name == "due" and self._findings.corrections.unavailable:
-                # Check the rows beyond the response too. Each unavailable job among them adds rows to the next read.
+                # The response omits unavailable jobs, so the page has spare rows to replace them. Check those rows too.
+                # Each further unavailable job widens the next read, so a few reads get past many such jobs.
                 rows, _total = value_of(page.result)
                 self._checker.check_and_repair(member.job for member in decode_index_rows(rows))
             else:
@@ -120,7 +128,7 @@ class IndexSearch:
         return self._answer_from_page(request, page)
 
     def _answer_from_runs(self, request: FindJobs, result: Result | StoreError) -> FoundJobs:
-        """Check every job in the index. Heartbeats do not update it, and on a sharded store neither do finishes."""
+        """Check every job in the index, because heartbeats do not update it, nor do finishes on a sharded store."""
         if isinstance(result, StoreError):
             raise result
         self._checker.check_and_repair(result.value)

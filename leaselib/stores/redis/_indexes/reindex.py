@@ -140,7 +140,7 @@ class Reindexer:
         return self._executor.run(operations, Deadline(self._timeout))
 
     def _send(self, commands: list[Command]) -> list[Any]:
-        """Return the replies. A job's key of the wrong type is left to `_reindex`, which has reported it."""
+        """Return the replies, or raise their first error. Ignore a malformed job, which `run` has already counted."""
         self._executor.router.send(commands, Deadline(self._timeout))
         for command in commands:
             is_malformed_job = command.arguments[0] == b"HGET" and "WRONGTYPE" in str(command.reply)
@@ -165,7 +165,7 @@ def _job_of_field(field: str) -> str:
 
 
 def _job_of_member(index: str, member: str) -> str:
-    """Return the job of an index's member. In `due`, it follows the handler as a JSON string and the time."""
+    """Return the job of an index's member. A member of `due` has the form `"<handler>"<15-digit time><job>`."""
     if index != "due":
         return member
     try:

@@ -1,9 +1,10 @@
 """Find the jobs whose index entries may be missing or outdated.
 
-On a sharded store, a job and its entries are written separately, so `upkeep` leaves hints for readers. A *mark* asks
-them to check one job. The index `watched` has the jobs that a claim or a finish may change before any mark is set.
+A job's *entries* are its times in the job indexes. A sharded store writes them separately from the job, so `upkeep`
+leaves hints for readers. A *mark* asks them to check one job. Claims and finishes set their marks only afterwards, so
+readers also check the index `watched`, which has the jobs that are due, requested or running.
 
-These *suspects* come from three places, called `source` below:
+The jobs to check are the *suspects*. They come from three places, and `source` in this module names one of those:
 
 | source | reveals |
 | --- | --- |

@@ -1,16 +1,25 @@
 """Keep the indexes of a sharded store complete, although a script cannot write them together with a job.
 
-All indexes share one hash slot, and so one *index node*, but a job can be on any node. A client may die between its
-writes to the two. So before a job changes, one of two sorted sets on the index node already tells readers to check it:
+A job's *entries* are its times in the indexes, such as the time at which it is due. All indexes are on one *index
+node*, but a job can be on any node, so a client may die between changing a job and storing its entries. Readers
+therefore check the jobs in two sorted sets on the index node, `marks` and `watched`, and repair their entries.
 
-- `marks` has a *mark* for each job that must be checked. A metadata update, purge or deletion first *announces* itself
-  with a mark, which readers do not remove until it expires. An update is refused if the mark cannot be written, or if
-  too few replicas confirm it. Afterwards, the writer stores the job's new index entries and removes its mark.
-- `watched` is the index of the jobs that are due, requested or running. A claim or a finish therefore announces
-  nothing. The changed jobs are marked later, in bulk, so that readers need not find them among all watched jobs.
+A metadata update, purge or deletion takes four steps:
 
-Writes to the indexes can arrive in any order. Each one replaces the job's random *stamp*, and entries are stored only
-if the stamp is still the one that was read before the job was inspected.
+1. *Announce* the write: add a *mark* for the job to `marks`, and read the job's stamp (see below). An update is refused
+   if the mark cannot be written, or if too few replicas confirm it.
+2. Write the job.
+3. Read the job again to derive its new entries.
+4. Store the entries, and remove the mark. If the client dies before this step, a reader removes the mark once it has
+   expired.
+
+A claim or a finish announces nothing, because `watched` already has the jobs that are due, requested or running. But
+one search checks only some of those jobs. So the changed jobs are marked afterwards, in bulk, for readers to find them
+sooner. Such a mark is removed when the job's entries are next stored.
+
+The *stamp* keeps old entries from overwriting newer ones. It is a random value per job, which is replaced whenever the
+job's entries are stored or the job is marked as changed. Suppose that client A has taken step 3, and client B then
+updates the same job and stores its entries. A's step 4 finds another stamp than its step 1, so it only marks the job.
 """
 
 from __future__ import annotations
@@ -57,7 +66,8 @@ def brief_deadline(deadline: Deadline) -> Deadline:
 class ChangedJobs:
     """The jobs that this process has changed and not marked yet. Safe to use from several threads.
 
-    Marking a job in code that has started a run also adds it to the *job set*, from which such jobs are listed.
+    Listings take the jobs in code from a Redis set, the *job set*. When such a job has started a run, it may be new, so
+    marking the job also adds it to that set.
     """
 
     def __init__(self) -> None:
@@ -82,14 +92,17 @@ class ChangedJobs:
         with self._lock:
             if not self._jobs:
                 self._mark_after_ns = clock.SYSTEM.boot_ns() + MARK_DELAY_NS
-            if len(self._jobs) < MAX_REMEMBERED_JOBS:  # The others are still watched.
+            if len(self._jobs) < MAX_REMEMBERED_JOBS:  # Readers find any further jobs in `watched`.
                 self._jobs[job] = is_started or self._jobs.get(job, False)
             if is_started and job not in self._listed and len(self._listed) < MAX_REMEMBERED_JOBS:
                 self._listed.add(job)
                 self._mark_after_ns = 0
 
     def set_listed(self, job: str, *, is_listed: bool) -> None:
-        """Record whether a job is in the job set, so that a pending mark of an earlier start does not add it again."""
+        """Record whether a job belongs in the job set, according to the entries that are about to be stored.
+
+        Suppose that a job starts, and is removed before it has been marked. The mark must not put it back in the set.
+        """
         with self._lock:
             if job in self._jobs:
                 self._jobs[job] = False  # Still mark it as changed, but do not add it to the job set for that start.
@@ -121,11 +134,12 @@ class IndexUpkeep:
         deadline: Deadline,
     ) -> list[Any]:
         """Return the response to each request."""
-        # A read should see this process's own changes. But marking them early must not delay a claim or a heartbeat.
+        # A listing should show this process's own changes, and runs in `execute_on_jobs`. So mark the changed jobs
+        # first, unless that would delay a claim or a heartbeat.
         is_urgent = has_lease_requests(batch)
         if any(isinstance(request, requests.ListJobs) for request in batch):
             self._mark_changed(deadline, force=not is_urgent)
-        token = randomness.SYSTEM.token()
+        token = randomness.SYSTEM.token()  # It identifies this batch's marks, and also serves as the jobs' new stamp.
         stamps = self._announce(_jobs_to_announce(batch), token, deadline, is_urgent=is_urgent)
 
         refusals = [_refusal(request, stamps) for request in batch]
@@ -140,7 +154,8 @@ class IndexUpkeep:
             if isinstance(request, _ANNOUNCED) and isinstance(response, StoreError):
                 stamps.pop(request.job, None)  # The write may still arrive, so its announcement must stay.
         self._store_entries(stamps, token, deadline)
-        # The searches of this batch run after it, so they see these marks.
+        # A search should see this process's own changes too. The caller answers `FindJobs` only after this method has
+        # returned, so marking the jobs now is early enough, and includes the changes of this batch.
         is_search = any(isinstance(request, requests.FindJobs) for request in batch)
         self._mark_changed(deadline, force=is_search and not is_urgent)
         return responses
@@ -191,7 +206,7 @@ class IndexUpkeep:
             self._changed.add(request.job)
 
     def _store_entries(self, stamps: dict[str, str | StoreError], token: str, deadline: Deadline) -> None:
-        """Index the written jobs. A failure is harmless, because the announcements then stay."""
+        """Index the written jobs. A failure is harmless, because their marks then stay, and readers index them."""
         for job, stamp in stamps.items():
             if isinstance(stamp, StoreError):  # A deletion went ahead without an announcement.
                 self._changed.add(job)

@@ -88,11 +88,12 @@ class NodeConnection:
             reply = _typed_redirect(error)
         except redis.ConnectionError as error:
             if self._has_replied and type(error) is redis.ConnectionError:
-                # The driver's wording would be mistaken for a TLS mismatch.
+                # Replace a message such as "closed by server", for which `_errors` would advise checking the TLS
+                # settings. Those are correct, because the server has replied before.
                 raise redis.ConnectionError("the connection was lost while in use") from error
             raise
         self._has_replied = True
-        note_reply(waiting_since_ns)  # Inside a `Patience` block, each reply extends the deadline.
+        note_reply(waiting_since_ns)  # For an instance's own requests, any reply extends the deadline. See `Deadline`.
         return reply
 
     def call(self, *arguments: str | bytes | int, deadline: Deadline) -> Any:
@@ -128,7 +129,7 @@ class NodeConnection:
     def _is_quiet(self) -> bool:
         """Return False if data or the end of the stream is waiting. Raise the error of a reset or failed keepalive."""
         sock = self._driver._sock
-        sock.setblocking(False)  # Some cooperative TLS sockets take a timeout of 0 for one that has expired.
+        sock.setblocking(False)  # With `settimeout(0)` instead, eventlet's TLS socket would raise a timeout error.
         try:
             sock.recv(1)
         except _NOTHING_TO_READ:
@@ -208,7 +209,7 @@ def _accepts_open_socket() -> bool:
 
 def _handshake(driver: Any, options: Mapping[str, Any], deadline: Deadline) -> None:
     """Let the driver set up TLS, authenticate and select the database."""
-    # Keep half of the time for the command that follows. A patient deadline needs no reserve: replies extend it.
+    # Keep half of the time for the command that follows, unless replies extend the deadline anyway (`is_patient`).
     step_s = deadline.left() if deadline.is_patient else deadline.left() / 2
     driver.socket_timeout = min(step_s, options.get("socket_timeout", math.inf))
     driver.socket_connect_timeout = connect_timeout_s(options, deadline)

@@ -21,7 +21,7 @@ MAX_SENDS = 5
 MIGRATION_WAIT_S = 3.0
 """How long commands are retried while their hash slot is migrating, but at most half of their time."""
 SHARED_MIGRATION_WAIT_S = 0.2
-"""Replaces `MIGRATION_WAIT_S` if other commands in the same send need no retry, as retries delay their results."""
+"""The shorter limit if only some commands of a `send` need a retry. The results of the others must wait meanwhile."""
 _FIRST_RETRY_DELAY_S = 0.005
 _MAX_RETRY_DELAY_S = 0.2
 
@@ -80,7 +80,7 @@ class Router:
             connection.close()
 
     def _retry_during_migration(self, commands: list[Command], wait_s: float, deadline: Deadline) -> None:
-        """Resend commands that got TRYAGAIN, because only some of their keys are on a node whose slot is moving."""
+        """Resend the commands that got TRYAGAIN. That reply means that a hash slot migration has split their keys."""
         retry_deadline = Deadline(wait_s, is_fixed=True)
         delay_s = _FIRST_RETRY_DELAY_S
         while commands and delay_s < retry_deadline.left():

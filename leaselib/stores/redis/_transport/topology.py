@@ -54,9 +54,10 @@ class Topology:
         return True
 
     def report_failure(self, node: Node) -> None:
-        """Move an address to the end of the discovery order: the failed node's, or else the preferred one.
+        """Move a failed node's address to the end of the discovery order. If `node` is None, move the first address.
 
-        With Sentinel, that is the preferred sentinel. It may be cut off too, and then does not know the new primary.
+        With Sentinel, `node` is None, and the first address is the preferred sentinel. That sentinel may be cut off
+        together with the failed primary, and then does not know the new primary.
         """
         suspect = node or self._addresses[0]
         others = [address for address in self._addresses if address != suspect]
