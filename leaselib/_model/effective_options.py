@@ -34,8 +34,8 @@ class StoredJobOptions(NamedTuple):
 
     Attributes:
         chosen: The options that were set, and that apply to the job. Monitoring shows them.
-        implied: Fallback values for the `LIMIT_OPTIONS` that a one-off has not chosen. An instance completes the job's
-            `JobOptions` with them. A one-off that has chosen neither limit still runs however late.
+        implied: For a one-off, the values that `JobOptions` gets for a `max_late` or `catch_up` that is not in
+            `chosen`. If `chosen` has neither, the job runs however late, but an implied `max_late` caps its jitter.
     """
 
     chosen: dict[str, Any]
@@ -86,7 +86,10 @@ def _in_seconds(option: tuple[str, Any]) -> tuple[str, Any]:
 
 
 def options_of_handler(reports: Iterable[InstanceInfo], handler: str) -> HandlerOptions:
-    """Return a handler's options as the newest of these instances reports them. Release 1.0 reports only its limits."""
+    """Return a handler's options from the report of the newest instance that has the handler.
+
+    An instance of release 1.0 does not report `handler_options`, so fall back on its `handler_limits`.
+    """
     report = registry.newest_with_handler(reports, handler)
     if report is None:
         return HandlerOptions()
@@ -117,7 +120,8 @@ def _read(state: JobState, handler: HandlerOptions) -> RecordedOptions:
         newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
         fields = {} if newest is None else newest.fields()
     else:
-        # The scheduler's `max_late` caps the jitter of a one-off too.
+        # Pass False even for a one-off, so that `chosen` includes the scheduler's `max_late`. That option does not
+        # limit how late a one-off may run, but it does cap the jitter, which is computed below.
         fields = handler.for_job(stored.options, is_one_off=False).chosen
         for name in ("jitter", "max_late"):
             duration_s = fields.get(name)

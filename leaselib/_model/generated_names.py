@@ -9,7 +9,8 @@
 In release 1.1, all 32 digits were random, so those names have no checksum. Users must still be able to delete such jobs
 as enqueued ones, for example to free a full store. There are therefore two tests:
 
-- `split` accepts a prefix, a colon and any 32 digits, except a UUID without a checksum. That is enough for display.
+- `split` accepts a prefix, a colon and any 32 digits, which is enough for display. But if the digits look like a UUID,
+  the name is probably a user's own, so `split` then requires the checksum.
 - A deletion asks `was_enqueued`, which also requires the checksum unless an earlier release has written the job.
 """
 

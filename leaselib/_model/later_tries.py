@@ -4,8 +4,8 @@ A *try* is one run of a stored one-off. A failed run is never started again. Ins
 due time just before it reports the failure.
 
 Suppose that a one-off for 09:00 fails, and its next try is due at 09:05. The job's definition still says 09:00, so
-repeating the application's own `put_job` changes nothing. The run of 09:05 has a copy of that definition, which shows
-that the run does the work of 09:00.
+repeating the application's own `put_job` changes nothing. Like every run of a stored job, the run of 09:05 keeps a copy
+of the definition. From that copy, `one_off_time_ms` can tell that the run does the work of 09:00.
 
 Storing the try and ending the run are two requests, and the store checks no token for the first one. So:
 
@@ -119,8 +119,8 @@ def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
         return False
     schedule = schedule_of(state)
     has_same_time = state.facts.is_stored and isinstance(schedule, At) and schedule.slot_ms == defined.slot_ms
-    # If the job is deleted and release 1.0 puts it again, the running slot becomes due. That slot cannot start a
-    # second run, so it does not prevent a try.
+    # The due slot can be this run's own: if the job is deleted during the run and put again, release 1.0 makes the slot
+    # due anew, as later releases do not. That slot cannot start a second run, so it does not prevent a try.
     return has_same_time and state.facts.due_ms in (None, run.slot_ms)
 
 

@@ -89,7 +89,10 @@ def describe_uneven_period(state: JobState, old_text: str | None, new_text: str 
 
 
 def _last_slot_ms(state: JobState, old: Schedule, now_ms: int) -> int | None:
-    """Return the latest slot that has started. If a manual run hides it, assume that the schedule was followed."""
+    """Return the latest scheduled slot that has started.
+
+    `state` has only the newest run. If that is a manual run, assume that the old schedule's last slot before it ran.
+    """
     newest = state.newest
     if newest is None:
         return None
@@ -102,14 +105,14 @@ def _last_slot_ms(state: JobState, old: Schedule, now_ms: int) -> int | None:
 
 
 def _shared_period(old: Schedule, old_ms: int, new: Schedule, new_ms: int) -> tuple[Unit, _Period] | None:
-    """Return the day, week or month that a slot of each schedule stands for, if it is the same one."""
+    """Return the day, week or month whose work both slots would do, or None if they belong to different periods."""
     unit = _unit_of(old, old_ms, new, new_ms)
     period = _Period.around(old_ms, unit, old.tz)
     if period != _Period.around(new_ms, unit, new.tz):
         return None
-    # 01:00 and 23:00 of one date belong to different nights, so neither slot stands for the other. That applies to any
-    # slots that are a whole period apart, less at most `_NIGHT`. Months are exempt: a monthly job usually works on the
-    # month of its `ctx.slot`, so slots on the 1st and the 31st would do the same month twice.
+    # Slots at opposite ends of a day or week do different work. For example, 01:00 and 23:00 of one date belong to
+    # different nights. So the slots share no period if their distance is within `_NIGHT` of the period's length. Months
+    # are exempt: a monthly job usually works on the month of its `ctx.slot`, so the 1st and the 31st do the same work.
     apart = timedelta(milliseconds=abs(old_ms - new_ms))
     if unit != "month" and apart >= period.following - period.first - _NIGHT:
         return None

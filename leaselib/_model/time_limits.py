@@ -16,9 +16,10 @@ after 5 s. `_util.patience` implements that.
 | any other request of an instance, as for an alert | `REQUEST_TIMEOUT_S` | 5 s | silence |
 | an optional step of a request | `BRIEF_TIMEOUT_S`, or twice that | 1 or 2 s | see `Deadline.brief` |
 
-A batch has the shortest limit of its requests. If it starts or renews a lease, it also ends after `SLOW_BATCH_FACTOR`
-times that limit in all, because the lease runs meanwhile. On a slow store, that total limit can fail a poll for stored
-jobs that shares its batch with a claim. After such a failure, the next poll is therefore sent without claims.
+A batch has the shortest limit of its requests. A batch that starts or renews a lease also has a limit on its total
+duration, because the lease is running out meanwhile. That total limit is `SLOW_BATCH_FACTOR` times the ordinary one. On
+a slow store, it can fail a poll for stored jobs that shares its batch with a claim. After such a failure, the next poll
+is therefore sent without claims.
 
 On Redis Cluster, a frozen node can use up a batch's time. The scan for expired leases may then take up to
 `BRIEF_TIMEOUT_S` longer, to read the records on the other nodes.
@@ -35,7 +36,11 @@ BRIEF_TIMEOUT_S = DEFAULT_TIMEOUT_S / 10
 
 HEARTBEATS_PER_LEASE = 6
 SLOW_BATCH_FACTOR = 2
-"""Two call timeouts are two thirds of a lease, so a claim that wins is answered before its attempt must be given up."""
+"""How many times its limit a batch that starts or renews a lease may take in total.
+
+A claim's limit is normally at most a third of the lease, so its batch ends within two thirds. That is before the runner
+would have to abort the attempt, which happens after three quarters of the lease at the earliest.
+"""
 
 _MIN_TIMEOUT_MS = 50
 
@@ -46,5 +51,5 @@ def call_timeout_ms(lease_ms: int) -> int:
 
 
 def beat_timeout_ms(lease_ms: int, heartbeat_ms: int) -> int:
-    """Return the limit of a heartbeat. One that gets no reply does not delay the next."""
+    """Return the limit of a heartbeat. It is short enough that an unanswered heartbeat does not delay the next."""
     return max(_MIN_TIMEOUT_MS, min(heartbeat_ms, lease_ms // HEARTBEATS_PER_LEASE))

@@ -3,9 +3,9 @@
     slots       :10   :15   :20        :25
     run of :10  ...waits for a thread [=====]
 
-The slots :15 and :20 are its backlog. They wait briefly for that run (see `planner.held_until_ms`). If the run takes
-longer and the job needs each slot, they count as lost instead of skipped, because no run was in their way when they
-came due. The slot :25 is an ordinary overlap.
+Here the run of :10 starts late, so :15 and :20 are its backlog. They wait briefly for the run to end (see
+`planner.held_until_ms`), and are given up if it takes longer. If each slot of the job needs its own call (see `kinds`),
+they count as lost instead of skipped, because no run was in their way when they came due. :25 is an ordinary overlap.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ def backlog_times(run: RunRecord) -> range:
 def end_of_backlog_ms(state: JobState, schedule: Schedule, refused_ms: int, now_ms: int) -> int:
     """Return the last slot to give up together with `refused_ms`, which the store has refused as an overlap.
 
-    If that slot is in a live run's backlog, the rest of the backlog is given up too. If each slot waited for the run in
-    turn, the job could stay behind for good. In any other case, return `refused_ms`.
+    Usually that is `refused_ms` itself. But if `refused_ms` is in a live run's backlog, give up the rest of the backlog
+    with it, because the job could stay behind for good if those slots waited for the run one after another.
     """
     if state.facts.due_ms != next_slot_ms(schedule, refused_ms):
         return refused_ms  # The job has moved on, or has another schedule.
@@ -37,6 +37,7 @@ def end_of_backlog_ms(state: JobState, schedule: Schedule, refused_ms: int, now_
         if run.live(now_ms) and refused_ms in times:
             last_ms = latest_slot_ms(schedule, min(times[-1], now_ms))
             if last_ms is not None and next_slot_ms(schedule, last_ms) is None:
-                last_ms = latest_slot_ms(schedule, last_ms - 1)  # The job's very last slot may wait for the run.
+                # Let the schedule's final slot wait for the run. No slot follows it, so the job cannot fall behind.
+                last_ms = latest_slot_ms(schedule, last_ms - 1)
             return max(refused_ms, last_ms or refused_ms)
     return refused_ms

@@ -69,7 +69,8 @@ def _listed_failures(state: JobState, runs: Mapping[int, RunRecord]) -> list[_Fa
     listed = []
     for run_ms in state.facts.failure_slots:
         run = runs.get(run_ms)
-        # Only the run says which slot it reran. Without the run, assume no rerun, as only reruns are redundant.
+        # Only the run itself shows whether it was a rerun. If the run is unavailable, treat it as a scheduled run, so
+        # that its entry is not dropped as a redundant rerun.
         original_ms = run_ms if run is None else run.original_ms
         listed.append(_Failure(run_ms, original_ms, run))
     return listed
@@ -86,7 +87,9 @@ def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list
         if not failure.is_rerun:
             is_needed = True
         elif failure.run_ms == newest_rerun_ms:
-            is_needed = True  # It has the job's latest error, and the next repair continues after its slot.
+            # The newest failed rerun has the job's latest error. It also tells the next repair after which slot to
+            # begin. See `Review.slot_of_last_failed_rerun_ms`.
+            is_needed = True
         elif run is not None and run.was_cancelled and failure == last_try_of[slot_ms]:
             is_needed = True  # It shows that the slot was cancelled, so that repairs omit the slot.
         else:

@@ -8,8 +8,8 @@
 | any other | nothing | |
 
 All calls of a function without `ctx` are alike, so a repair requests one rerun for all its slots: the *single call*.
-This module recognizes such a job by that run request. A job with `covers_missed` and a one-off need no request.
-`kinds.is_repaired_by_one_run` tests for those two, as far as the record shows them.
+This module recognizes such a job by the run request for that call, so until a repair its successes cover nothing. In
+contrast, the success of a one-off or of a job with `covers_missed` covers other slots without any repair.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ def cover(state: JobState, run: RunRecord | None, *, covers_missed: bool) -> Met
 
 
 def serves_single_call(state: JobState, run: RunRecord) -> bool:
-    """Return whether a run has done the work that a single call was requested for. Any later success does."""
+    """Return whether a run has succeeded after the slot for which a single call was requested.
+
+    The run need not be the requested rerun, because all calls of the function do the same work.
+    """
     if run.status != "success":
         return False
     return any(slot_ms < done_until_ms(run) for slot_ms in run_requests.single_call_slots(state))
@@ -116,7 +119,7 @@ def _drop_covered(state: JobState, covered: range, lost_times: range) -> Metadat
 
 def _drop_queued_reruns(state: JobState, covered: range) -> MetadataChanges:
     changes: MetadataChanges = {}
-    for key, request in run_requests.queued(state, covered.stop).items():
+    for key, request in run_requests.queued(state, covered.stop).items():  # They never expire, so any time will do.
         slot_ms = request.rerun_of_ms
         if slot_ms is None or slot_ms not in covered:
             continue
@@ -127,7 +130,8 @@ def _drop_queued_reruns(state: JobState, covered: range) -> MetadataChanges:
 
 def _drop_failures(state: JobState, covered: range) -> MetadataChanges:
     if is_repaired_by_one_run(state):
-        return {}  # `find_open_failures` sees that they are covered, so they can stay for their tracebacks.
+        # Keep the failures for their tracebacks. `failed_runs.find_open_failures` does not count them as missing work.
+        return {}
     remaining = [slot_ms for slot_ms in state.facts.failure_slots if slot_ms not in covered]
     if remaining == state.facts.failure_slots:
         return {}

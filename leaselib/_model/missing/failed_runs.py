@@ -32,7 +32,8 @@ def has_unrecorded_failure(state: JobState) -> bool:
     The job's registration then adds the run to `failures`. See `edits.record_failure_of_old_release`.
     """
     newest = state.newest
-    # Those versions wrote neither a definition nor an imported schedule to the record.
+    # Those versions stored neither a job's definition nor the schedule that `leaselib import` brings along. So a record
+    # with either one comes from a version that writes `failures`.
     records_outcomes = state.facts.is_defined or registry.IMPORTED_SCHEDULE_KEY in state.metadata
     if newest is None or records_outcomes or newest.rerun_of_ms is not None:
         return False
@@ -60,7 +61,7 @@ def find_open_failures(state: JobState, failures: list[RunRecord], last_success:
     if not _may_keep_open_failures(state):
         return []
     slot_failures = _failures_of_slots(failures)
-    if has_covers_missed(state):  # The last failure stands for all.
+    if has_covers_missed(state):  # One success makes up for all failures, so at most the last one is open.
         covered = times_under_covers_missed(state, last_success)
         if slot_failures and slot_failures[-1].slot_ms in covered:
             return []

@@ -2,14 +2,16 @@
 
 `reviewing` builds a `Review`. This module uses these terms:
 
-- A slot is *missing* if its work has not been done, because the slot failed or was lost. A missing slot is open, or in
-  a range, or both.
-- A *failure* is an unsuccessful run that the job's record keeps. It is *open* while its work is missing, and its
-  original slot is then an *open slot*.
-- A *range* is an item in the record's list of lost slots and old failures. Its slots stay missing even if the history
-  has no run for them. A slot in a range is also open if its rerun has failed.
+- A *failure* is an unsuccessful run that the job's record lists under `failures`. It is *open* while its work is not
+  done. The slot whose work it was to do is then an *open slot*.
+- A *range* is an item in the record's list of consecutive slots that were lost. When `failures` is nearly full,
+  `old_failures` moves its oldest slots to that list too. A range needs no runs in the history.
+- A slot is *missing* if it is open, or in a range, or both, as a lost slot is once its rerun has failed.
 - A *try* is a scheduled run of a one-off: the one at its own time, or a later one that `ctx.retry_later()` asked for.
   Each try has its own slot, but all of them do the same work. A rerun is not a try.
+
+If the caller of `rerun` names no slot, it gets `latest_slot_ms`, or else `last_error_slot_ms`. If it names a try,
+`last_try_ms` gives the slot to rerun. A repair begins after `slot_of_last_failed_rerun_ms`, and wraps around.
 """
 
 from __future__ import annotations
@@ -30,14 +32,17 @@ from leaselib.schedules import At
 
 
 class Review(NamedTuple):
-    """A job with the effects of all its ended runs recorded.
+    """A job's state, brought up to date with its ended runs.
+
+    The stored record can lag behind: a slot stays listed after its rerun has succeeded, until an instance removes it.
 
     Attributes:
         state: The job after `changes`.
         failures: The kept failures, oldest run first. Some may be kept only for their tracebacks.
         open_failures: The failures whose work is still missing.
-        changes: What the stored record lacks.
-        done_until_ms: If the job's function has no `ctx`, the time before which it has done the work of all slots.
+        changes: The update that would bring the stored record up to date.
+        done_until_ms: Meaningful only for a function without `ctx`, whose calls are all alike. Its last success has
+            done the work of every slot before this time.
     """
 
     state: JobState
@@ -62,7 +67,7 @@ class Review(NamedTuple):
         slots = list(dict.fromkeys(reversed(failed_slots)))  # Keep only the last failure of each slot.
         slots.reverse()
         if is_repaired_by_one_run(self.state):
-            return slots[-1:]
+            return slots[-1:]  # For a one-off or with `covers_missed`, one rerun does the work of them all.
         return slots
 
     def is_try_of_one_off(self, slot_ms: int) -> bool:
@@ -109,8 +114,8 @@ class Review(NamedTuple):
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot still needs a rerun.
 
-        Every missing slot does. If no slot is open, `last_error_slot_ms` does too. For example, a failed extra run
-        leaves no work missing, but a caller may repeat that run.
+        That is true of every missing slot. It is also true of the slot that `last_error_slot_ms` returns, unless the
+        job has open slots. So a caller may repeat a failed extra run, although that run leaves no work missing.
         """
         work = self.work(now_ms)
         return slot_ms in work or (not work.open_slots and slot_ms == self.last_error_slot_ms())
@@ -128,7 +133,8 @@ class Review(NamedTuple):
         if not self.failures or not counts_as_failed(self.state):
             return None
         if is_one_off(self.state) and not self.failures[-1].was_cancelled:
-            return None  # If its work is still missing, it is a failed slot. Otherwise a rerun would repeat the work.
+            # `latest_slot_ms` already covers a one-off whose work is missing. If the work is done, do not repeat it.
+            return None
         return self.failures[-1].original_ms
 
     def slot_of_last_failed_rerun_ms(self) -> int:
@@ -141,16 +147,19 @@ class Review(NamedTuple):
     def lacks_older_failures(self) -> bool:
         """Return whether a job may have failed slots that its record no longer keeps.
 
-        That is possible if `failures` in the record is full, or if some of those runs have been deleted. Old failures
-        move to the ranges only if each slot needs its own call, and release 0.7 did not move them. Older failures do
-        not matter for a job that one run repairs.
+        That is possible if some of the runs in `failures` have been deleted, or if that list is full. A full list may
+        have dropped slots, because release 0.7 did not move old failures to the ranges, and later releases do so only
+        for jobs whose slots each need a call. Return False for a job that one run repairs, as it needs no older slots.
         """
         kept_count = len(self.state.facts.failure_slots)
         is_incomplete = kept_count == rules.MAX_KEPT_FAILURES or len(self.failures) < kept_count
         return is_incomplete and not is_repaired_by_one_run(self.state)
 
     def portable_state(self) -> JobState:
-        """Return the job without the failures whose work is done. An export lacks the history that shows this."""
+        """Return the job for an export, without the failures whose work is done.
+
+        An export omits older successful runs, so the new store could otherwise take those failures for open ones.
+        """
         if is_waiting_one_off(self.state):
             return self.state  # Its failures are not open, but their work is not done either.
         if not self.open_failures and not self.state.facts.missing_ranges:

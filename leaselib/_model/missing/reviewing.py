@@ -31,7 +31,7 @@ def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
 
     In two cases, also read the latest `searched_runs` of the history, because only the history shows a success:
 
-    - The job has failures and has had a manual run. The failed work may then have succeeded before or since.
+    - The job has failures and has had a manual run. Another run, older or newer than a failure, may have done its work.
     - The function may lack `ctx`, so that its last success may have done the missing work.
     """
     run_slots = {run_ms for run_ms, _ in successes.ended_reruns(state)}
@@ -69,8 +69,8 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
     failures = [runs.by_slot[slot_ms] for slot_ms in kept_failure_slots(after) if slot_ms in runs.by_slot]
     open_failures = find_open_failures(after, failures, runs.last_success)
 
-    # For a function without `ctx`, find the time before which all work is done. The record has such a time if a handler
-    # succeeded after its run had been ended, because the history does not show that success.
+    # For a function without `ctx`, find the time before which all work is done. Begin with the time in the record. It
+    # stands for a success that the history lacks, because the store had already ended that run as unsuccessful.
     done_ms = state.facts.done_until_ms or rules.MIN_TIME_MS
     for success in runs.successes:
         done_ms = max(done_ms, done_until_ms(success))

@@ -38,7 +38,7 @@ def describe_dropped(dropped: Sequence[MissingRange]) -> str:
 
 
 def describe_change_to_one_off(job: str, failed_slots: Sequence[int]) -> str | None:
-    """Return a warning if a job that was recurring has failed slots. They now count only as its earlier tries."""
+    """Return a warning if a recurring job with failed slots has become a one-off, whose success may drop them."""
     if not failed_slots:
         return None
     example = suggest_command("rerun", job, format_iso(from_ms(failed_slots[0])))

@@ -6,8 +6,8 @@ A slot can be in several stored places, so never combine the lists of `JobFacts`
    errors or cancellations, add a method to `Review` in `review.py` instead.
 2. Ask it where you need it. `read_review(store, state, timeout)` in `_operations/reviews.py` returns the `Review`, and
    its `work(now_ms)` returns the `MissingWork`. Each job's plan in a repair has it as `plan.work`, and
-   `_monitoring/repair_report.py` words that plan. `lint-imports` fails if another package imports the modules
-   behind these.
+   `_monitoring/repair_report.py` describes that plan to the user. Do not import lower-level modules such as `ranges`
+   from outside `_model`, or `lint-imports` fails.
 3. Test it in `tests/missing_work/model/test_work.py`.
 
 `MissingWork.slots()` omits the ranges of unknown or custom schedules, so use `end_slots` for the oldest or latest slot.
@@ -82,7 +82,7 @@ class MissingWork:
 
     @property
     def capped_kinds(self) -> set[str]:
-        """Has `lost` or `failed` if that count is only a lower bound."""
+        """The kinds of slot, `lost` or `failed`, whose count is only a lower bound."""
         return {entry.kind for entry in self.ranges if entry.slot_count >= MAX_SKIP_COUNT}
 
     @property

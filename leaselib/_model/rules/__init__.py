@@ -18,8 +18,8 @@ and SQL implementations with it, request by request. Comments refer to the rules
    If you intend that, update `tests/support/history/invariants.py` and the checkers beside it, which restate the rules.
 2. Make the same change in `stores/redis/lua` and `stores/postgres/sql/functions`, where a claim has the same load,
    decide and apply steps. Also check the fast paths: `FINISH_RUN` and the table's `put_job` on SQLite,
-   `index_plain_start` and `save_plain_success` on Redis, and `index_changed_job_8` on PostgreSQL. If a refused claim
-   starts to write something, `preview_claim` must stop reporting that case.
+   `index_plain_start` and `save_plain_success` on Redis, and `index_changed_job_8` on PostgreSQL. If your change
+   makes a refused claim write something, `preview_claim` must return None for it, so that the claim is still sent.
 3. Increase the schema version as `stores/postgres/_schema.py` describes, unless it is still unreleased. In
    `tests/compat/test_postgres_wire.py`, give the last entry of `MIGRATION_CHECKSUMS` that version, and the checksum
    that the failing test then prints.

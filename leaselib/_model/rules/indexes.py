@@ -12,10 +12,11 @@
 | `requested` | with a run request in any state | 0 |
 | `expires` | waiting to be deleted | when they may be deleted |
 | `running` | with an unfinished run | 0 |
-| `abandoned` | with an unfinished run that has an input and no live lease | 0 |
+| `abandoned` | with an unfinished run that has a `run_input` and no live lease | 0 |
 
-The poll for stored jobs reads `abandoned` to find their dead runs. Every run of a stored job has an input, which holds
-its definition. Requiring one excludes the scheduled runs of jobs in code, which the expired-lease scan finds.
+The poll for stored jobs reads `abandoned` to find their dead runs. Every run of a stored job has a `run_input`, which
+holds the job's definition. The scheduled runs of jobs in code have none, so the index omits them. The expired-lease
+scan finds those.
 
 A store updates its indexes whenever it writes a job.
 

@@ -133,8 +133,8 @@ def _add_to_ranges(bounds: list[int], slot_ms: int) -> list[int]:
 def _gap_expiry_ms(start_ms: int, end_ms: int) -> int:
     """Return until when a gap between trimmed ranges is worth keeping.
 
-    A gap may come from a clock that jumped forward by the gap's width. If the clock is corrected before the returned
-    time, it lands inside the gap, and the slots there must still be able to run.
+    A gap may come from a clock that jumped forward, say from 10:00 to 12:00. If that clock is corrected before it shows
+    14:00, it lands inside the gap, and the slots there must still be able to run.
     """
     width_ms = end_ms - start_ms
     return end_ms + width_ms
@@ -142,7 +142,7 @@ def _gap_expiry_ms(start_ms: int, end_ms: int) -> int:
 
 def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecord:
     """Return the job with its metadata updated for the start of a new run."""
-    if "removed" in job.metadata:  # Some instance still has the job.
+    if "removed" in job.metadata:  # This claim shows that some instance still has the job, so undo the removal.
         job = update_metadata(job, {"removed": None, "expires": None})
     if request.request_id is not None:
         consumed = run_requests_of(job.metadata)[request.request_id]._replace(slot_ms=request.slot_ms)
@@ -250,7 +250,8 @@ def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: 
     """Return the job after a purge of `slots`, which include all its ended runs, or None if it can be deleted."""
     job = record_trimmed(job, slots, purged=True)._replace(ended=0)
     job = update_metadata(job, {"failed": None, "failures": None})
-    # Older releases do not store "keep". Without it, there is no bound on how late a claim can arrive.
+    # "keep" is how late a claim of this job may be. Older releases do not store it. Without it, a claim for a purged
+    # slot might arrive at any time, so the record must stay to refuse that claim.
     if has_other_runs or "keep" not in job.metadata or not forgettable(job, now_ms):
         return job
     return None
