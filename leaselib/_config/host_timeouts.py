@@ -15,7 +15,8 @@ APACHE_STOP_TIMEOUT_S = 2
 def default_stop_timeout_s() -> int:
     """Return the shorter timeout for a debug reloader or Apache, or else the object `DEFAULT_STOP_TIMEOUT_S`.
 
-    The scheduler tests for that object with `is`. The command of a dedicated worker may then apply its own default.
+    The scheduler recognizes that object with `is`, and so knows that nobody has chosen a timeout. The command of a
+    dedicated worker may then apply its own default.
     """
     if is_reloader_child():
         return RELOAD_STOP_TIMEOUT_S

@@ -66,7 +66,8 @@ def _log_failed_try(
 def _is_strategy(value: object) -> bool:
     """Return whether a value is a callable that tenacity can ask whether to retry, whether to stop or how long to wait.
 
-    A class does not count. tenacity would call `ConnectionError`, and treat the new instance as a true result.
+    A class is callable too, but does not count. Given `retry=ConnectionError`, tenacity would call the class, take the
+    resulting exception object for True, and so retry every outcome.
     """
     return callable(value) and not isinstance(value, type)
 

@@ -16,7 +16,7 @@ def excludes_context(annotation: object, func: Callable[..., Any]) -> bool:
         return False
     while isinstance(func, partial):
         func = func.func
-    # Names such as Mapping are often imported only under TYPE_CHECKING.
+    # Fall back on the names in `typing`, because modules often import names such as Mapping only under TYPE_CHECKING.
     namespace = vars(typing) | getattr(inspect.unwrap(func), "__globals__", {})
     only_this_parameter = SimpleNamespace(__annotations__={"parameter": annotation})
     try:
