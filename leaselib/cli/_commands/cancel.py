@@ -51,7 +51,8 @@ def run(args: argparse.Namespace) -> ExitCode:
     else:
         for run in cancelled:
             print_text(f"Cancelled {run.job} (slot {format_time(run.slot, now)}) on {run.runner}.")
-        # Suggest `rerun` with --missing, which refuses the slot if the cancelled call has done its work, or is hung.
+        # The cancelled call may still do its work. So suggest `rerun --missing`: unlike a plain `rerun`, it refuses the
+        # slot if that call has succeeded or is hung, and so does not repeat the work.
         first = cancelled[0]
         example = suggest_command("rerun --missing", first.job, format_iso(first.rerun_of or first.slot))
         print_warnings([f"{CANCEL_WARNING} For example, use {example}."])

@@ -100,8 +100,9 @@ def _test_store(store: Store, timeout: float) -> list[Finding]:
 def _time_writes(store: Store, timeout: float) -> list[float]:
     """Return the durations of some test writes.
 
-    They use a connection that was opened by a read-only view. If Redis is full, an ordinary connection would react to
-    a failed write by deleting expired jobs, and this command must change no job.
+    If Redis is full, an ordinary connection reacts to a failed write by deleting expired jobs, but this command must
+    change no job. A connection that was opened as read-only never does that cleanup. So connect through a read-only
+    view, and only then allow the view to write.
     """
     with nullcontext(store) if store.is_read_only else closing(store.read_only()) as view:
         view.ping(timeout=timeout)  # Open the connection while the view is still read-only.

@@ -7,8 +7,8 @@ run yet. It then asks, unless you pass --yes. It keeps the jobs that are created
 those defined in code.
 
 Use --finished to free space. It covers only the jobs from `enqueue` that have succeeded and have no work left. It keeps
-the jobs that you have named, because their records prevent a repeated `put_job` from running them again. Running
-instances free the space within a few minutes.
+the jobs from `put_job`, because their records prevent a repeated `put_job` from running them again. Running instances
+free the space within a few minutes.
 
 Exit codes: 0 on success; 1 if the store is unavailable or read-only, the job is unknown or not a stored job, or you
 declined.

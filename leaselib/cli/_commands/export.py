@@ -1,15 +1,14 @@
 """Export jobs as JSON Lines, for `leaselib import`.
 
-The export holds stored jobs with their next slots, pauses, schedule overrides, lost slots, queued reruns, and each
-job's latest run and last success. It does not hold other runs or the audit log. It includes the jobs' arguments and
-results, so protect it like the store. To switch stores, stop the instances first: what they run after the export would
-run again.
+The export holds stored jobs with their next slots, the pauses of jobs and handlers, schedule overrides, lost slots and
+queued reruns. It also holds each job's latest run, its last success, and the earlier failures that it has kept. It does
+not hold other runs or the audit log. It includes the jobs' arguments and results, so protect it like the store. To
+switch stores, stop the instances first: what they run after the export would run again.
 
 After the import, a stored job continues at its due slot. A one-off whose time has passed runs, subject to its max_late,
 and a finished one stays finished. A job in code catches up as after a restart: its latest run is not repeated, and
-`ctx.previous` still works. The failures that the job has kept from before its latest run, and the pauses of handlers,
-are moved too. A run that was handed over, or whose lease has expired, is taken over with its checkpoint. A run with a
-live lease counts as failed, because its outcome is unknown, and the export warns about it.
+`ctx.previous` still works. A run that was handed over, or whose lease has expired, is taken over with its checkpoint. A
+run with a live lease counts as failed, because its outcome is unknown, and the export warns about it.
 
 If a job cannot be read, the output file is not written. On standard output, such an export lacks its end line, so that
 `leaselib import` refuses it.

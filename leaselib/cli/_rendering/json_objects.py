@@ -25,11 +25,12 @@ JsonObject = dict[str, Any]
 
 DEFAULT_FORMER_INSTANCES = 20
 _OMITTED_JOB_FIELDS = (
-    *("name", "progress", "blocked_on"),  # Other keys have these.
+    # The JSON has these values under other keys.
+    *("name", "progress", "blocked_on"),
+    # The JSON needs only the facts that the text of `status` shows, and that text does not show these fields.
     *("steered_ms", "defined_at", "failures", "removed", "expires", "lost_at", "waiting_one_off"),
 )
-"""The fields of `JobView` that get no key. The JSON has every fact that the text of `status` shows, but the text does
-not show the fields of the second line."""
+"""The fields of `JobView` that get no key."""
 
 
 def encode_view(view: Any, *omitted: str) -> JsonObject:
@@ -68,7 +69,7 @@ def print_status(store: Store, args: argparse.Namespace, *, tokens: bool = False
 
 
 def _encode_snapshot(snapshot: Snapshot, *, tokens: bool, limit: int | None) -> JsonObject:
-    """Encode a snapshot, with all running instances and up to `limit` others. --limit applies to them as to jobs."""
+    """Encode a snapshot. `limit`, which is the value of --limit, caps the instances that are no longer running."""
     clock = snapshot.clock
     instances = _limit_former_instances(snapshot.instances, limit or DEFAULT_FORMER_INSTANCES)
     return {

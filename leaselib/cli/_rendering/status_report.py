@@ -80,8 +80,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if snapshot.counts["all"].value and not fleet.running:
         fields["online"] += f". {remedies.advise_store_check()}"
-    # A hung call has outlasted its `max_runtime`. A blocked job has a long run that may only be slow. Both pieces of
-    # advice explain a restart, so show only one.
+    # Show the advice for hung calls or else that for blocked jobs, but not both, because each explains a restart. A
+    # call is hung if it has not stopped after `max_runtime`. A job is blocked by a long run, which may only be slow.
     if instances := instances_to_restart(fleet):
         fields["restart"] = f"needed to end the hung calls. {remedies.advise_restart(instances, names_command=False)}"
     elif snapshot.counts["blocked"].value:
@@ -90,7 +90,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         others = " and other jobs" if len(jobs) > 1 else ""
         advice = remedies.advise_repair()
         shown = [row.name for row in _rows_to_show(snapshot)[0] if isinstance(row, JobView)]
-        if jobs[0] in shown:  # Never suggest dismissing what the report omits.
+        # The longer advice also suggests dismissing the job's failed slots. Give it only if the table shows that job.
+        if jobs[0] in shown:
             advice = advise_on_failed_slots(jobs[0])
         fields["failed"] = f"slots of {jobs[0]}{others} still need a rerun. {advice}"
     if snapshot.lost_slots.value:
