@@ -26,8 +26,9 @@ _PORT = re.compile(
     r"\w*://[^:]+:\d{1,5}/[^?@]*\?[\w-]+="  # postgresql://db:5432/shop?user=ann@example.com
     r"|(?:ssh|docker)://[^:]+:\d{1,5}/"  # docker://registry:5000/shop@sha256:1a2b
 )
-"""Matches the start of these two kinds of URL, in which the colon precedes a port, and a later `@` ends no password.
+"""Matches the start of a URL that only seems to have a password, as in the two examples above.
 
+Its colon precedes a port, and its `@` belongs to the query or the path, so the text between them must not be masked.
 `alerts.masking` makes this exception only for web addresses.
 """
 

@@ -23,7 +23,7 @@ def user_id(name: str) -> int | None:
 
 
 def is_current_user(name: str) -> bool:
-    """Return whether commands run as this user. The environment may be another user's, as after `su -m`."""
+    """Return whether commands run as this user. Prefer IDs, because `su -m` keeps another user's environment."""
     if sys.platform != "win32" and (uid := user_id(name)) is not None:
         return uid == os.geteuid()
     return name == current_user()
