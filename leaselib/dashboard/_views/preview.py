@@ -25,8 +25,8 @@ def preview_page(
 ) -> Page:
     """Render a change. Its form submits the previewed schedule, so that a time such as `2h` does not move again.
 
-    `period_warning` says that the change gives a period, such as today, two runs or none. There is no such warning if
-    either schedule is that of a one-off.
+    `period_warning` says that a period, such as today, would get two runs or none because of the change. There is no
+    such warning if the old or the new schedule is that of a one-off.
     """
     is_reset = submission.schedule is None
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
