@@ -73,7 +73,8 @@ def _format_value(name: str, value: Any) -> str:
     text = syntax.abbreviate_names(" ".join(text.lower().split()))
     text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
     text = re.sub(" ?([-,/]) ?", r"\1", text)  # Remove the spaces around separators.
-    text = _WEEKDAY_STEP.sub(_list_weekdays, text)  # Older instances read the stored text, and know no such steps.
+    # Store `mon-fri/2` as a list, because older releases also read the stored text, and cannot parse such a step.
+    text = _WEEKDAY_STEP.sub(_list_weekdays, text)
     if name == "weekday":  # Accept `*/1`. Unlike other steps, it does not depend on which day starts the week.
         text = ",".join("*" if item == "*/1" else item for item in text.split(","))
     if not re.fullmatch("[-a-z0-9*,/#]+", text):
@@ -129,8 +130,8 @@ def parse_fields(text: str) -> CronFields:
 def _with_defaults(given: dict[str, str]) -> dict[str, str]:
     """Give the fields that are finer than all given ones their minimum. The others match any value.
 
-    So `month=3` means 00:00:00 on 1 March. `weekday` and `week` get no minimum, because that date would have to match
-    them too. But if `week` is given without a day or a time, the schedule is due on that week's Monday.
+    So `month=3` means 00:00:00 on 1 March. `weekday` and `week` get no minimum, or 1 March would also have to be a
+    Sunday in week 1. But if `week` is given without a day or a time, the schedule is due on that week's Monday.
     """
     columns = dict.fromkeys(FIELDS, "*") | given
     for name, field in FIELDS.items():

@@ -18,7 +18,8 @@ _SUNDAY_IS_1 = "where Sunday is 1. Write weekdays by name and omit the year"
 _MISTAKES = {
     # `cron(0 6 * * ? *)`, `0 6 ? * MON *` or `0 6 * * ? *`
     r"cron\(.*|(?:\S+ ){2}\?(?: \S+){3}|(?:\S+ ){4}\? \S+": f"this is AWS syntax, {_SUNDAY_IS_1}",
-    # `0 0 6 ? * 2`, `0 0 6 ? * MON *` or `0 0 6 * * ? *`. The digits in `FRI#2`, `*/2` and `L5` do not count.
+    # Six fields with a numeric weekday, as in `0 0 6 ? * 2`, or seven, as in `0 0 6 ? * MON *` or `0 0 6 * * ? *`.
+    # The digits in `FRI#2`, `*/2` and `L5` do not count as a numeric weekday.
     r"(?:\S+ ){3}\? \S+ (?:\S*(?<![#/L])[0-9]\S*|\S+ \S+)|(?:\S+ ){5}\? \S+": f"this is Quartz syntax, {_SUNDAY_IS_1}",
     # `@every 5m`, `rate(5 minutes)`, `PT5M` or `5 min`
     r"(?:@?every|rate|PT).*|[0-9.]+ ?[a-z]+": "this is an interval",
