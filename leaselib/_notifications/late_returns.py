@@ -37,7 +37,8 @@ class LateReturn(NamedTuple):
     def needs_dismissal(self) -> bool:
         """Whether the slot may stay listed as missing, so that a repair would repeat the work.
 
-        If no other attempt has taken the run over, this instance itself removes the slot from the missing work.
+        That can happen if another attempt has taken the run over, which changes the token, and has not succeeded.
+        Without a takeover, no dismissal is needed, because this instance removes the slot from the missing work.
         """
         if self.run.is_extra:
             return False

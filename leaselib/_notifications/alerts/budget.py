@@ -1,4 +1,9 @@
-"""Divides the time of a stop between the store and the alert functions. An alert survives if it is saved or sent."""
+"""Limits how long a stopping instance waits for the store, so that a slow store cannot make it lose alerts.
+
+Before the process ends, each alert must be either sent or *saved* in the store, from where another instance sends it.
+All other store requests for alerts are called *sharing*. Most of them prevent duplicates, by exchanging what each
+instance has sent or is sending. A duplicate is better than a lost alert, so sharing is cut short first.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +19,15 @@ silent store to time out."""
 MIN_STORE_MS = 4_000
 """How much of that time the store gets."""
 LAST_CALLS_MS = 5_000
-"""The end of a longer stop, which is kept for sending the alerts that could not be saved."""
+"""How much time at the end of a longer stop is kept for sending the alerts that could not be saved."""
 
 
 class StoreBudget:
     """Limits the waits for the store once a stop has begun.
 
-    Requests that coordinate with other instances may wait until `_sharing_end_ms`, normally the middle of the stop.
-    Requests that save alerts may wait until `_saving_end_ms`. After its end time, a step still gets `BRIEF_TIMEOUT_S`,
-    so a store that answers quickly is used throughout. In a stop of 30 seconds, the two times are 15 and 25 seconds.
+    Requests for sharing may wait until `_sharing_end_ms`, normally the middle of the stop. Requests that save alerts
+    may wait until `_saving_end_ms`. In a stop of 30 seconds, these times are 15 and 25 seconds. After its end time,
+    a `patience` block still gets `BRIEF_TIMEOUT_S`, so a store that answers quickly is used throughout.
     """
 
     def __init__(self, boot_ms: Callable[[], int]) -> None:
@@ -39,7 +44,7 @@ class StoreBudget:
         return self._stop_began_ms is not None
 
     def hurry(self, half_ms: int) -> None:
-        """Set the end times for a stop that ends in `2 * half_ms`. Any thread may call.
+        """Set the end times, so that sharing ends in `half_ms`, and the stop in twice that time. Any thread may call.
 
         A further call can only bring the end times forward.
         """
@@ -53,7 +58,7 @@ class StoreBudget:
         self._limit_patience()
 
     def patience(self, *, for_saving: bool = False) -> Patience:
-        """Return a `with` block that limits the requests inside it to the end time for saving, or for coordinating.
+        """Return a `with` block that limits the requests inside it to the end time for saving, or else for sharing.
 
         The block becomes the current one, which `hurry` shortens if a stop begins meanwhile.
         """
@@ -67,7 +72,10 @@ class StoreBudget:
         return self._sharing_end_ms <= self._boot_ms() < self._saving_end_ms
 
     def overtime_ms(self) -> int:
-        """Return what remains of `MIN_STOP_MS`, or 0 if no stop has begun. Any thread may call."""
+        """Return how long a stop may still wait for alerts despite its timeout: what remains of `MIN_STOP_MS`.
+
+        Return 0 if no stop has begun. Any thread may call.
+        """
         if self._stop_began_ms is None:
             return 0
         return max(0, self._stop_began_ms + MIN_STOP_MS - self._boot_ms())

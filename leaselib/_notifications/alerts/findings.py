@@ -33,8 +33,8 @@ class Findings(NamedTuple):
         affected_jobs: The jobs that still have the problem.
         needs_rerun: Whether a repair would rerun work of one of the alert's jobs.
         hung_instances: The instances on which a call of one of the alert's jobs is hung.
-        other_failure: The last failed run of another affected job, to describe instead. An alert has the details of
-            only its latest job, and that job may have recovered or be trying again.
+        other_failure: A failed run for the alert to describe in place of its own. An alert has the details of only its
+            latest job. If that job has recovered or is trying again, this is the last failure of another affected job.
     """
 
     affected_jobs: tuple[str, ...]
@@ -44,7 +44,7 @@ class Findings(NamedTuple):
 
 
 def examine(store: Store, alert: Alert) -> Findings:
-    """Return what remains of the problem of an alert that names jobs. In doubt, all of it does."""
+    """Return what remains of the problem of an alert that names jobs. If the store fails, assume that all remains."""
     try:
         findings = _examine_jobs(store, alert, list(alert.jobs))
         # An alert keeps only its latest `MAX_JOBS` jobs. If none of them needs a rerun, an earlier one still may, so

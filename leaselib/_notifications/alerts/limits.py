@@ -1,7 +1,14 @@
-"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`. `ledger` defines the terms.
+"""The rate limits of alerts, as pure functions of `Ledger.sent_times()`. `ledger` explains the terms in more detail.
 
-An alert normally waits for the quiet period of its key. An alert with `losses`, such as the lost slots of several jobs,
-has a quiet period for each loss instead, so that one job's lost slots do not delay the report of another's.
+An alert's *key* names its alert function, its kind (such as `failed`) and its *topic* (usually a job). Once an alert
+has been sent, later ones with its key wait for an hour, the *quiet period*. An alert with `losses`, such as the lost
+slots of several jobs, has a quiet period for each loss instead, so that one job's lost slots do not delay another's.
+
+`sent_times` has a time for each key and each *marker* that was sent within the quiet period. An alert adds these:
+
+    FUNCTION KIND TOPIC    its key
+    program PROGRAM KEY    a marker, so that `MAX_TOPICS` applies separately to each program that shares the store
+    loss KEY LOSS          a marker for each of its losses
 """
 
 from __future__ import annotations
@@ -37,13 +44,14 @@ def markers_of(key: str, alert: Alert, program: str) -> list[str]:
 
 
 def has_been_reported(key: str, alert: Alert, sent_times: SentTimes) -> bool:
-    """Return whether an alert that was sent after the problem began has reported it too."""
+    """Return whether an alert can be dropped, because another alert has reported its problem since that began."""
     sent_ms = sent_times.get(key)
     if not alert.losses:
         return sent_ms is not None and alert.since_ms <= sent_ms
     times = loss_times(key, alert, sent_times)
     if alert.kind == "returned":
-        # Each late call needs its own `dismiss` command, so only an alert that described that call has reported it.
+        # Each loss is a call that returned after it lost its run, and needs its own `dismiss` command. So drop the
+        # alert only if earlier alerts have described every one of these calls.
         return len(times) == len(alert.losses)
     if sent_ms is not None and alert.since_ms < sent_ms:
         return True
@@ -76,7 +84,8 @@ def quiet_since_ms(key: str, alert: Alert, sent_times: SentTimes) -> int | None:
 def loss_times(key: str, alert: Alert, sent_times: SentTimes) -> dict[str, int]:
     """Return when the function last got each of an alert's losses, if that was within the quiet period.
 
-    The alerts of every program count, because a deploy that adds or removes a job makes another program.
+    Search the markers of all the function's keys. The key for lost slots depends on the program's jobs and handlers,
+    so a deploy that adds or removes a job changes that key.
     """
     prefix = f"loss {function_name_of(key)} "
     digests = {short_digest(loss) for loss in alert.losses}
@@ -93,7 +102,7 @@ def belongs_in_summary(
 ) -> bool:
     """Return whether an alert must join the summary, because its program has reached `MAX_TOPICS` for its kind.
 
-    Both sent and unsent alerts count. A key that is among them already has its place, and keeps its own alert.
+    Both sent and unsent alerts count toward the limit. If the key is among them already, it keeps its own alert.
     """
     if key == summary_key or key in sent_times or key in unsent:
         return False

@@ -33,8 +33,9 @@ class Pending:
 
     Attributes:
         due_ms: When to consider it next, on the instance's clock.
-        is_delayed: Whether the alert is late, and so is dropped if its problem has ended. The causes are a rate limit,
-            a failure, or adoption from another instance. A stop also sets the flag if a rival is sending the alert.
+        is_delayed: Whether the alert is late, because of a rate limit, an exception while it was being sent, or
+            adoption from another instance. Such an alert is dropped if its problem has ended. At the end of a stop,
+            delayed alerts are not sent, so the flag is also set then to leave an alert to an instance that reserved it.
         is_saved: Whether the store has the alert, with all its `jobs` and `losses`.
         failures: How often the function has raised.
     """
@@ -113,9 +114,10 @@ class Outbox:
         return [pending for pending in self.pending.values() if not pending.is_saved and not pending.alert.is_repeated]
 
     def move_to_summary(self, pending: Pending, unsent: Mapping[str, Alert]) -> bool:
-        """Merge an alert into its kind's summary and return True, if its kind has too many other topics.
+        """Merge an alert into its kind's summary and return True, if its kind has reached `limits.MAX_TOPICS`.
 
-        The recently sent alerts count, and those in `unsent`. The summary also replaces the alert in the ledger.
+        That limit applies to the topics of the alerts in `unsent`, together with those sent within the quiet period.
+        The summary also replaces the alert in the ledger.
         """
         summary = as_one_of_many(pending.alert, self._program.digest)
         summary_key = key_of(function_name_of(pending.key), summary)
@@ -132,8 +134,8 @@ class Outbox:
     def gather_losses(self, pending: Pending) -> None:
         """Copy the lost slots of the function's other pending alerts into this one, so that one alert has them all.
 
-        The topic of lost slots includes the program, so an alert from before a deploy can have another key. That alert
-        stays pending, until `limits.has_been_reported` finds that its losses were sent.
+        The key for lost slots depends on the program's jobs, so an alert that was saved before a deploy can have a
+        different key. Each copied alert stays pending until `limits.has_been_reported` finds that its losses were sent.
         """
         for other in self.pending.values():
             alert = pending.alert

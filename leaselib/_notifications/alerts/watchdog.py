@@ -1,4 +1,7 @@
-"""Names an alert function that is stuck. The others wait for it, because they may share its mail connection."""
+"""Logs an error that names an alert function if its call is stuck.
+
+Alert functions are called one at a time, because they may share a mail connection. So a stuck call blocks all alerts.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class Watchdog:
     def watch(self, function: AlertFunction) -> Iterator[None]:
         """Log an error if the block, which calls the function, takes too long."""
         has_ended = threading.Event()
-        with suppress(RuntimeError):  # A lack of threads must not keep the alert from leaving.
+        with suppress(RuntimeError):  # If no thread can be started, send the alert without watching it.
             threads.spawn("alert-watchdog", partial(_report_if_stuck, function, has_ended))
         self.function = function
         try:
@@ -51,4 +54,4 @@ def _report_if_stuck(function: AlertFunction, has_ended: threading.Event) -> Non
         describe(function),
         STUCK_AFTER_S,
     )
-    close_connections()  # Log handlers may have opened some.
+    close_connections()  # A log handler may have opened a database connection in this thread.

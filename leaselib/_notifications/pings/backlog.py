@@ -25,7 +25,10 @@ class QueuedPing(NamedTuple):
 
     @property
     def log_name(self) -> str:
-        """What the log calls the ping's origin. A handler stands for its jobs, whose number has no limit."""
+        """The job or handler that log messages about this ping name.
+
+        Each problem is logged once per name. A handler can have any number of jobs, so they share the handler's name.
+        """
         return f"job {self.job!r}" if self.handler is None else f"handler {self.handler!r}"
 
     @property

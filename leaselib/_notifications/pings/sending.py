@@ -32,7 +32,10 @@ _log = get_logger("leaselib.pings")
 
 
 def ends_without_runner(event: str, reason: str | None, handler: str | None) -> bool:
-    """Return whether an event reports a dead run that gets no further attempt, or a stored job's missed slot."""
+    """Return whether an event needs a failure ping, because no runner will report the end of its slot.
+
+    Such an event reports a dead run that gets no further attempt, or a stored job's missed slot.
+    """
     if event == "interrupted":
         return reason in ("max_attempts", "superseded")
     return event == "skip" and reason == "missed" and handler is not None
@@ -197,7 +200,7 @@ class _Reporter:
 
     def warn_of_shared_check(self, ping: QueuedPing) -> None:
         """Warn if different job names lead to one check, where the pings of one job hide the silence of the other."""
-        # Skip the pings that are logged under a handler. They may be of one-offs, whose names would fill the memory.
+        # Do not track the jobs that share a `log_name`. They may be one-offs, whose names would fill the memory.
         if not ping.templates.uses_slug or ping.handler is not None:
             return
         first_job = self._job_by_check.setdefault(ping.check, ping.job)
