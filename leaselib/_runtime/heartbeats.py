@@ -36,7 +36,7 @@ class Heartbeats:
         self._thread_numbers = itertools.count(1)
         self._thread_count = 0
         self._worker_count = 0
-        # An outcome that must be resent to the store still needs heartbeats after its pool thread has exited.
+        # Keep one thread even without pool threads, to renew the lease of a run whose outcome must be sent again.
         self._min_threads = 1
 
     def add_worker(self) -> None:

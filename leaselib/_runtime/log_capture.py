@@ -28,7 +28,7 @@ class _TailHandler(logging.NullHandler):
     def handle(self, record: logging.LogRecord) -> bool:
         tail = _current_tail.get()
         if tail is not None:
-            with suppress(Exception):  # The application's own handlers report a malformed record.
+            with suppress(Exception):  # Skip a malformed record silently. The application's log handlers report it.
                 message = shorten(_formatter.format(logging.makeLogRecord(vars(record))), MAX_LOG_MESSAGE_LENGTH)
                 tail.append(LogLine(int(record.created * 1000), record.levelname, record.name, message))
         # Logging prints a record that finds no handler. This handler's presence must not suppress that.

@@ -40,7 +40,10 @@ class PingRouter:
             self._put("failed", job, slot_ms, owner, handler)
 
     def _put(self, event: str, job: str, slot_ms: int, owner: LoadedJob | StoredHandler, handler: str | None) -> None:
-        """Queue a ping. The `handler` that is passed on is a log label: jobs that share it share their warnings."""
+        """Queue a ping, and choose the name under which `Pings` logs its problems, once per name.
+
+        `Pings.put` uses its `handler` argument as that name, or the job's name if the argument is None.
+        """
         urls = owner.options.ping
         if urls is None:
             return

@@ -19,7 +19,7 @@ from leaselib.errors import ConfigurationError, LeaselibError
 from leaselib.schedules import At
 
 MAX_KEPT_ERRORS = 100
-"""Exceptions keep their frames alive, and a handler may catch any number of them."""
+"""How many of an attempt's latest exceptions are kept. A handler may catch any number, and each holds its frames."""
 
 _log = get_logger("leaselib.engine")
 

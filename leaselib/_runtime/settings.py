@@ -19,8 +19,8 @@ class RuntimeSettings(NotificationSettings):
         stall_ms: Delay of a scheduler thread or a claimed attempt after which `health()` reports a stall.
         health_lock_s: Time that `health()` waits for the engine lock before it reports a stall.
         run_now_ms: Longest wait of `run_now()` for its claim. Store timeouts normally end the wait sooner.
-        checkpoint_grace_ms: While a lock on the store blocks heartbeats, a checkpoint flush waits for this time plus
-            the timeouts of two heartbeats: one that may be in flight, and the one with the checkpoint.
+        checkpoint_grace_ms: `ctx.checkpoint(flush=True)` waits for a heartbeat to store the checkpoint. If a lock on
+            the store blocks heartbeats, it raises StoreError after this time plus the timeouts of two heartbeats.
         flush_ms: Time that `stop()` allows for each of: pending store requests, events and pings.
         alert_flush_ms: Longest wait for events if an alert may be among them.
         join_ms: Time that `stop()` waits for idle threads to exit.

@@ -1,4 +1,7 @@
-"""The thread that warns about a store which responds normally, but would lose jobs."""
+"""The thread that warns at the start if a store responds normally, but can lose jobs without any error.
+
+For example, a Redis server may be configured to evict the keys of jobs when its memory is full.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ class StartCheck:
             self._has_thread = True
 
     def close(self) -> None:
-        """Repeat the check no more."""
+        """Stop repeating the check."""
         self._is_wanted = False
         self._alarm.wake()
 

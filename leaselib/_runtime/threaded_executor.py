@@ -91,7 +91,8 @@ class ThreadedExecutor(Executor):
             self._heartbeats.alarm.wake_by(self.attempt.due_ms())
 
     def _send_first_progress(self) -> None:
-        if not self._group.in_forked_child():  # A child's reports reach nobody, but must not end it.
+        # Ignore progress in a forked child. It reaches nobody, and `_updating` would end the child by raising Aborted.
+        if not self._group.in_forked_child():
             super()._send_first_progress()
 
     def _await_heartbeat(self, until: Callable[[], bool]) -> None:
@@ -108,21 +109,22 @@ class ThreadedExecutor(Executor):
         # A heartbeat without the checkpoint may already be in flight, so allow for two.
         two_heartbeats_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
         if self._shard.heartbeats_blocked:
-            # The handler's own transaction may be what locks the store, so do not wait for a whole lease. An abort
-            # would roll the transaction back, and the next attempt could resume from a checkpoint after the lost work.
+            # Give up early, because the handler's own transaction may be what locks the store. Waiting until the lease
+            # expires would abort the attempt and roll that transaction back. The checkpoint could then still be
+            # stored, and the next attempt would skip the work that was rolled back.
             return two_heartbeats_ms
         # Wait through any outage that the lease survives, because a failed run is not retried and loses its checkpoint.
         return max(two_heartbeats_ms, self.record.lease_ms)
 
     def _command_grace_ms(self) -> int | None:
-        """During a stop, let commands run on for most of its timeout (None), and then fit their grace into the rest."""
+        """Let commands keep running for most of a stop's timeout, by returning None. Then shorten their grace."""
         grace_ms = super()._command_grace_ms()
         group, now_ms = self._group, clock.SYSTEM.boot_ms()
         if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
         timed_out_or_cancelled = self.attempt.abort.grace_end_ms is not None
         # The last part of the stop timeout is reserved for ending the commands and handing their runs over.
-        # The commands get at most half of that part, so twice their longest grace is enough.
+        # Half of that part goes to the commands. They never get more than `COMMAND_GRACE_MS`, so cap it at twice that.
         reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
         if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:
             return None
