@@ -41,9 +41,10 @@ def expect_start(scheduler: _Scheduler) -> None:
 
 
 def note_start() -> None:
-    """Cancel the warning once any scheduler is started.
+    """Cancel the warning for all schedulers, because one has been started.
 
-    If the script is also imported under its module's name, it creates a second scheduler, which may be the started one.
+    Tracking each scheduler would cause false warnings. If the script is also imported under its module's name, it
+    creates its scheduler twice, and may start only the imported copy.
     """
     atexit.unregister(_warn)
 

@@ -45,7 +45,8 @@ class StartReceipt:
             threads.spawn("receipt", self._check)
 
     def _check(self) -> None:
-        # Sleep once instead of polling. Each wake-up takes the GIL, and uWSGI may fork while this thread holds it.
+        # Sleep once instead of polling, because each wake-up takes the GIL. uWSGI forks from C code, possibly while
+        # this thread holds the GIL. The worker would then inherit the GIL in a locked state, and could hang.
         clock.sleep(WAIT_S)
         if self.is_awaited_here and not self.is_signed:  # Under gevent, the forks inherit this wait.
             _log.error(

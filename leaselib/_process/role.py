@@ -86,8 +86,8 @@ def start_delay_s() -> float:
         return math.inf
     if is_loading_process_target():  # This child may turn out to be a pool worker, or a handler's child.
         return START_DELAY_S
-    # The script may still become a reloader's parent. A task process must not wait, because a delayed start is
-    # cancelled in such a process.
+    # Wait if the script may still start a debug reloader, whose parent process must run no jobs. But start at once in a
+    # process that exists for one task, such as a pool worker, because the launcher cancels a delayed start there.
     if may_start_reloader() and not is_task_process():
         return START_DELAY_S
     return 0
