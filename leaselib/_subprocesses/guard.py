@@ -28,8 +28,8 @@ else:
     from leaselib._subprocesses.posix import ProcessGroup
 
 POLL_INTERVAL_MS = 100
-"""How often the guard checks the deadline and its parent. One long wait would not count a system suspend, and the
-instance can die without closing the pipe of orders."""
+"""How often the guard checks the deadline, and whether the instance is alive. It polls the deadline because a long wait
+would not count the time of a system suspend. It polls the instance because that can die without closing its pipe."""
 EXIT_POLL_INTERVAL_MS = 20
 LEFTOVER_GRACE_MS = 1_000
 """How long other processes may run after the first has exited, for example to flush a log."""

@@ -1,4 +1,8 @@
-"""The messages between an instance and its guard, which travel over the guard's standard input and output."""
+"""The messages between an instance and its guard, which travel over the guard's standard input and output.
+
+The *guard* is a helper process that runs one command of `ctx.run` or `ctx.call`, and kills it at the lease deadline.
+Each renewal of the lease causes a new `Order` with a later deadline. If the instance freezes, the last order expires.
+"""
 
 from __future__ import annotations
 
@@ -13,18 +17,18 @@ _HEADER = struct.Struct("!BQ")
 class Kind(IntEnum):
     """The type of a message."""
 
-    # From the instance. It begins with one of each, in this order.
-    REQUEST = 1
-    INPUT = 2
-    ORDER = 3
+    # From the instance. It begins with one of each, in this order. Only orders follow.
+    REQUEST = 1  # A `CommandSpec`.
+    INPUT = 2  # The bytes for the command's standard input.
+    ORDER = 3  # An `Order`.
     # From the guard.
     STARTED = 4  # The command's process ID.
     STDOUT = 5
     STDERR = 6
-    RESULT = 7
+    RESULT = 7  # Bytes from the command's result pipe.
     # The guard's last message is one of these.
     REFUSED = 8  # The arguments of the OSError that prevented the start.
-    ENDED = 9
+    ENDED = 9  # An `Ending`.
 
 
 class CommandSpec(NamedTuple):
@@ -32,7 +36,8 @@ class CommandSpec(NamedTuple):
 
     Attributes:
         merge_stderr: Whether the command's error output shares the pipe of its standard output.
-        result_pipe: Whether the command gets a third pipe. Its descriptor or handle is appended to `args`.
+        result_pipe: Whether the command gets a third output pipe, through which `ctx.call` receives the function's
+            result. Its descriptor or handle is appended to `args`.
     """
 
     args: str | list[str]
@@ -49,8 +54,9 @@ class Order(NamedTuple):
     Attributes:
         kill_at_ms: When to kill the command, on the boot clock, which all processes share. None means never.
         terminate: Whether to ask the command to exit now.
-        stopping: Whether the handler has been told to stop. That alone does not end the command. If the guard has
-            received a stop signal too, it reports the command's exit as "terminated".
+        stopping: Whether the handler has been told to stop. This does not end the command, but can explain its exit.
+            Suppose that systemd sends SIGTERM to every process, and the command exits. The guard has the signal too,
+            and with this flag it reports the exit as "terminated", so that the run is handed over instead of failed.
     """
 
     kill_at_ms: int | None

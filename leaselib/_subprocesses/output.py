@@ -1,4 +1,4 @@
-"""The destinations of a command's output. Only captured output uses memory without limit."""
+"""Log the output of a `ctx.run` or `ctx.call` process, and keep its end for error messages, both in limited memory."""
 
 from __future__ import annotations
 

@@ -137,10 +137,11 @@ def _prepare_kill_on_exit() -> Callable[[], None] | None:
     """On Linux, let the kernel kill the command's group if the guard is killed, as by `killall -9 python`.
 
     With `O_ASYNC`, closing one end of a pipe makes the kernel signal the process group that `F_SETOWN` has named for
-    the other end. The guard keeps both ends open until it exits. Both are set up, so either may be closed first.
+    the other end. The guard keeps both ends open, so they close when it exits or is killed. The kernel may close either
+    end first, so both get the same settings.
 
     Returns:
-        A `preexec_fn`, with which the command's process names its own group, and SIGKILL as the signal.
+        A `preexec_fn`, which runs in the command's process. It makes both ends send SIGKILL to that process's group.
     """
     if sys.platform != "linux":
         return None
