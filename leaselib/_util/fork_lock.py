@@ -14,8 +14,8 @@ _lock = threading.RLock()
 def without_forks() -> threading.RLock:
     """Return the lock that makes other threads' forks wait.
 
-    Hold it while a child must not inherit a pipe, and during a lazy import. A child would inherit the module's import
-    lock without the thread that releases it.
+    Hold it while starting a subprocess, or a forked child could inherit that process's pipes and keep them open. Also
+    hold it during a lazy import, or a child could inherit the module's import lock without the thread that releases it.
     """
     return _lock
 
@@ -26,5 +26,6 @@ def reset_fork_lock() -> None:
     _lock = threading.RLock()
 
 
-if hasattr(os, "register_at_fork"):  # A lazy import can hold the lock before `_process.fork` has installed its hooks.
+# Register the reset here, because a lazy import can hold the lock before `_process.fork` has installed its hooks.
+if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=reset_fork_lock)

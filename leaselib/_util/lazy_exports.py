@@ -16,7 +16,8 @@ def lazy_exports(package: str, modules: Mapping[str, str]) -> Callable[[str], ob
 
     Args:
         package: The package's name.
-        modules: The module that defines each name. These modules are also available as attributes of their parents.
+        modules: The module that defines each name. If such a module is directly inside the package, the returned
+            function also imports it on access, as in `package.module`.
     """
 
     def get_attribute(name: str) -> object:
