@@ -29,7 +29,8 @@ def application_argument(default: str) -> str | None:
     script = _script_info()
     if script is None:
         return default
-    return getattr(script, "app_import_path", None)  # Only the text of a hint depends on this.
+    # This attribute is undocumented. If it is missing, the commands that messages suggest merely lack `--app`.
+    return getattr(script, "app_import_path", None)
 
 
 def _script_info() -> object:

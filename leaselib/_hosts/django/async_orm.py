@@ -47,7 +47,8 @@ class _ExecutorPerCall:
         call = _current_call.get()
         if call is None or call.has_ended:
             return self._shared.submit(function, *arguments, **options)
-        expect_pools()  # Python refuses new pool tasks at exit, so schedulers must stop before that.
+        # Make schedulers stop before Python closes the pools at exit. Afterwards, a handler's async queries would fail.
+        expect_pools()
         executor = call.executor = call.executor or ThreadPoolExecutor(max_workers=1)
         return executor.submit(function, *arguments, **options)
 
@@ -56,7 +57,7 @@ class _ExecutorPerCall:
 def own_thread_for_async_queries() -> Observation:
     """Run the block's async queries in a thread of their own, which starts with the first query."""
     module = sys.modules.get("asgiref.sync")
-    if hasattr(module, "sync_to_async") and uses_django():  # Until it has that name, it is still being imported.
+    if hasattr(module, "sync_to_async") and uses_django():  # Another thread may still be importing `asgiref.sync`.
         _replace_shared_executor(module)
     call = _Call()
     _current_call.set(call)

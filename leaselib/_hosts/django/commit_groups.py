@@ -16,9 +16,11 @@ from leaselib._hosts.internals import best_effort
 
 T = TypeVar("T")
 Handle = Callable[[list[T], int, Callable[[], int]], None]
-"""Handles a batch. The arguments are the items, the number of the transaction's items before them, and a function that
-counts the later items that are known to be committed. That function walks the rest of the chain, so call it only to
-report that the batch has failed."""
+"""Stores a batch of items after the commit. It is called as `handle(items, earlier_count, count_later)`.
+
+`earlier_count` is the number of the transaction's items before the batch. `count_later()` returns how many items after
+the batch are known to be committed. It walks the rest of the chain, so call it only to report that the batch failed.
+"""
 
 
 def on_commit(connection: Any, item: T, handle: Handle[T], *, key: object) -> None:
@@ -89,8 +91,8 @@ class _Member(Generic[T]):
         chain = [self]
         while (following := chain[-1].next) and (following.joins_previous or not only_adjacent):
             chain.append(following)
-        # The whole chain was in Django's list when its last member was added. So only a savepoint that was open then
-        # can have discarded members since. The savepoints around `self` were not rolled back, because Django has
-        # called its callback. For example, if A is added, and then B in a nested `atomic()`, only B is in doubt.
+        # Suppose that A (`self`) is added, and then B in a nested `atomic()`. Django has called A's callback, so A's
+        # savepoints were not rolled back, but B's may have been. Only the savepoints of the last member need this
+        # check, because the whole chain was still in Django's list when that member was added.
         maybe_rolled_back = chain[-1].savepoints - self.savepoints - {None}
         return [member for member in chain if member.savepoints.isdisjoint(maybe_rolled_back) and not member._is_done]

@@ -121,7 +121,8 @@ def postgresql_login(connection: Any) -> tuple[Any, str | None] | None:
 def write_locked_sqlite_path(connection: Any) -> str | None:
     """Return a connection's file if it uses SQLite and its transactions begin with the write lock.
 
-    Without that lock, a job cannot safely join: a transaction that has read cannot write once an instance has written.
+    Only then can a job safely join. Otherwise, suppose that the transaction reads, and an instance then writes to the
+    file. SQLite would refuse the transaction's next write, such as that of the job, with "database is locked".
     """
     with best_effort(*_JOINING):
         if connection.vendor != "sqlite":
@@ -142,7 +143,8 @@ def is_in_test_case(connection: Any) -> bool:
 def commit_callbacks(connection: Any) -> list[Any] | None:
     """Return a connection's list of `on_commit` callbacks, or None if it is unknown.
 
-    Django creates a new list at a rollback, so a caller can compare identities to notice that one may have happened.
+    Django replaces the list object at each rollback, and also at other times, such as a commit. So if two calls return
+    the same object, no rollback has happened between them.
     """
     with best_effort("Django", "roll back the changes that a test makes to jobs"):
         callbacks: list[Any] = connection.run_on_commit
