@@ -19,7 +19,7 @@ from leaselib.errors import StoreError
 WALL_CLOCK_STEP_MS = 200
 """If the wall clock moves this far against the boot clock, the store's clock may have been set as well."""
 MIN_REWIND_MS = 10_000
-"""After a smaller step back, stored jobs simply wait until the clock has reached their due slots again."""
+"""A larger step back starts `stored_poll.rewind`. After a smaller one, stored jobs wait for the clock to catch up."""
 
 
 class ClockSync:
@@ -33,7 +33,10 @@ class ClockSync:
         self.probe_needed = True
 
     def job_added(self, job: LoadedJob) -> None:
-        """Contact the store twice per lease, so that every outage long enough to expire a lease is noticed."""
+        """Shorten the probe interval to half the job's lease, to notice every outage that can expire a lease.
+
+        After an unnoticed outage, this instance's next claim could end the run of a runner that has yet to renew.
+        """
         needed_ms = max(self._shard.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
         self._interval_ms = min(self._interval_ms, needed_ms)
 
@@ -80,7 +83,11 @@ class ClockSync:
             shard.instance.on_clock_set_back(store_ms)
 
     def _rewind(self, now_ms: int) -> None:
-        """Plan all jobs again. Earlier slots may now be ahead, and existing leases end too late."""
+        """Plan all jobs again after the store's clock was set back.
+
+        Slots before the planned ones may be in the future again. Leases may end too far ahead, until a claim makes the
+        store shorten them.
+        """
         shard = self._shard
         shard.awake_since_ms = min(shard.awake_since_ms, shard.store_ms(now_ms))
         for job in shard.jobs.values():
@@ -126,7 +133,7 @@ class Probe(PendingRequest[Pong]):
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         if error.job is None:
-            return  # The channel is down and probes again by itself.
+            return  # The whole store is down, and the coordinator adds a new probe to each retry.
         shard = self._shard
         job = shard.jobs.get(error.job)
         if not error.transient:

@@ -31,8 +31,8 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
     Each update is followed by another read. That covers a conflict, a lost response, and a cancellation that arrived
     just before the update.
 
-    A takeover may need this request even if its handler wants no further try. The previous attempt may have stored a
-    try or be about to, and that try must be withdrawn or prevented.
+    After a takeover, this request may be needed even if the handler wants no further try. The store checks no lease for
+    these updates, so the previous runner may have stored a try, or may still do so. That try is withdrawn or prevented.
     """
 
     def __init__(self, shard: ShardState, attempt: ActiveAttempt, outcome: PendingRequest[Any]) -> None:
@@ -75,6 +75,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         outbox.send(Query(update, lambda *_: outbox.send(self), self.on_error, uses_entry_table=True))
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
+        """Retry, or give up after a permanent error. `error.job` is None if the store as a whole has failed."""
         shard, run = self._shard, self._run
         if error.job is None and not error.transient and self._first_rejection_ms is None:
             self._first_rejection_ms = now_ms
@@ -92,8 +93,8 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
     def _is_locked_out(self, error: StoreError) -> bool:
         """Return whether the store has answered nothing since it first rejected this request, as with a refused login.
 
-        The outcome cannot be stored then either, so waiting costs nothing. If the store rejects only this request,
-        retrying would keep marking the channel as down, and so stop the other jobs.
+        If so, the outcome cannot be stored either, and retrying costs nothing. If the store answers other requests, do
+        not retry: each rejection would count as an outage of the whole store, and so stop the other jobs.
         """
         if error.job is not None or self._first_rejection_ms is None:
             return False
@@ -125,8 +126,8 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
 
 
 def _clear_failed_flag(state: JobState) -> UpdateJobMetadata:
-    """Return an update that clears the record's `failed` key, which the store sets when the run fails.
+    """Return the update to send after the run's failure has been stored, which clears the record's `failed` key.
 
-    A job with a next try needs no attention.
+    The store sets that key on every failure, but a job with a next try needs no attention.
     """
     return UpdateJobMetadata.of(state.job, edits.count_as_failed(False), state.facts.expected("version", "due"))

@@ -52,9 +52,9 @@ class RecurringRequest(PendingRequest[T]):
             self.timeout_ms = job.options.call_timeout_ms
 
     def bring_forward(self, delay_ms: int = 0) -> None:
-        """Start another round within this delay of the next tick, or of the end of the round in progress.
+        """Start the next round after at most `delay_ms`.
 
-        If this is called again before the delay has begun, the new delay replaces the old one.
+        The delay begins at the next `tick` at which no round is in progress. Until then, another call replaces it.
         """
         self._wanted_within_ms = delay_ms
 

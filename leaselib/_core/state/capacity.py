@@ -23,14 +23,16 @@ class WorkerCapacity:
 
 @dataclass(slots=True, eq=False)
 class Source:
-    """The jobs that share a turn: those of one stored-job handler, or all jobs in code.
+    """A set of jobs that competes for threads as one: those of one stored-job handler, or all jobs in code.
+
+    A source takes a *turn* when one of its claims is sent. `dispatcher` explains regular and extra turns.
 
     Attributes:
         limit: The most threads that it may have at once.
         running: The threads that it has, for running attempts and for claims in flight.
         running_short: How many of them it has for runs that were expected to be short.
         last_turn: The serial number of its latest regular turn.
-        last_any_turn: The serial number of its latest turn, including the extra ones for short jobs.
+        last_any_turn: The serial number of its latest turn, whether regular or extra.
         shortage_ms: When one of its claims was last seen waiting for a thread.
     """
 

@@ -23,7 +23,8 @@ class DueJobs:
         self._retry_unloadable_jobs(now_ms)
         enqueued, instance.enqueued = instance.enqueued, {}
         for handler in instance.handlers:
-            instance.attendance.watching_since_ms(handler, store_ms)  # The first call stores when the handler arrived.
+            # The first call records since when this instance has had the handler, which the planner needs later.
+            instance.attendance.watching_since_ms(handler, store_ms)
             pause = instance.handler_pauses.get(handler)
             is_paused = pause is not None and pause.is_active(store_ms)
             if is_paused or HANDLER_PREFIX + handler in hung:
@@ -32,8 +33,9 @@ class DueJobs:
             if handler not in self._scans:
                 self._scans[handler] = DueScan(instance, handler)
             scan = self._scans[handler]
-            # Load the job that this process has just enqueued together with the poll, to save a round trip. In a
-            # backlog, the job would wait anyway. On a sharded store, it could be read before the handlers' pauses.
+            # If this process has just enqueued a job, load it in the poll's own batch to save a round trip. Skip that
+            # in a backlog, where the job would wait anyway. Also skip it on a sharded store, where the job could be
+            # read before the handlers' pauses, and so start despite a pause.
             if handler in enqueued and not scan.has_more and not instance.poll_shard.is_sharded:
                 instance.poll_shard.jobs_to_prefetch.append(enqueued[handler])
             scan.start_round(now_ms)

@@ -44,8 +44,8 @@ class Cursor(NamedTuple):
 class DueScan:
     """Keeps the oldest due jobs loaded. One page is outstanding at a time.
 
-    A waiting job uses up room only when the scan reaches it in the index. If all loaded jobs counted, those with later
-    slots could fill the budget and keep older jobs from being loaded.
+    The waiting jobs are not subtracted from the budget in advance, but one by one as the scan reaches them in the
+    index. Otherwise, waiting jobs with later slots could fill the budget and keep older jobs from being loaded.
 
     Attributes:
         has_more: Whether the last scan ended at a due job for which it had no room. It is False during a scan.
@@ -61,7 +61,8 @@ class DueScan:
         # The entries that were loaded in this round. They are not loaded again, even if nothing came of it.
         self._loaded: set[IndexedJob] = set()
         self._loaded_in_last_round = 0
-        # How many jobs wait for a thread once the last scan's are loaded. Another scan is of no use until fewer wait.
+        # How many jobs will wait for a thread, including those that the last scan is loading. Another scan is of no
+        # use until fewer wait.
         self._expected_waiting = 0
 
     def start_round(self, now_ms: int) -> None:
@@ -135,7 +136,8 @@ class DueScan:
                 return None
             job = instance.find_job(entry.job)
             if job is not None and _needs_no_load(job, entry):
-                waits_for_worker = job.next_claim is not None and job.next_claim.ticket is not None  # See `dispatcher`.
+                # A claim has a ticket while it waits for a thread.
+                waits_for_worker = job.next_claim is not None and job.next_claim.ticket is not None
                 if waits_for_worker:
                     room -= 1
             elif entry not in self._loaded:

@@ -1,4 +1,9 @@
-"""Decides when an instance asks the store about stored jobs."""
+"""Decide when an instance asks the store about stored jobs, which it keeps in memory only while they have work.
+
+Each *round* of the poll sends the queries of the package's other modules together: for due jobs, paused handlers,
+running jobs, the next page of a rewind, and dead runs. In a backlog, the scans for due jobs also continue between
+rounds. `io.recurring` documents the methods that have no docstring here.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,8 @@ _DEFAULT_INTERVAL_MS = Timing.stored_poll_interval_ms
 class StoredJobPoll(InstancePoll[FoundJobs]):
     """Sends a round of queries at least once per heartbeat, so that takeovers stay within their bound.
 
-    The poll's own request is the last of its round, and asks for the jobs with a dead run. Its response ends the round.
+    The helpers queue their own queries. This object is itself the round's last request, which asks for the jobs with a
+    dead run. Its response ends the round.
     """
 
     purpose = "look for stored jobs to take over"
@@ -36,6 +42,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
     # When a round starts
 
     def job_added(self, job: LoadedJob) -> None:
+        """Shorten the interval to a stored job's heartbeat. Jobs in code (`stays_loaded`) have their own scan."""
         super().job_added(job)
         if not job.stays_loaded and job.options.heartbeat_ms < self._interval_ms:
             self._interval_ms = job.options.heartbeat_ms
@@ -68,7 +75,8 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._started_late = late_ms > self._interval_ms
         self._abandoned.allow_for_suspension(self._shard.health.main.overslept_ms(late_ms, now_ms))
         self._due.start_round(now_ms)
-        # Read the pauses after the due jobs. If a job that is found was stored during a pause, the pause is found too.
+        # Read the pauses after the due jobs. In the other order, a handler could be paused and a job stored between the
+        # two reads, and that job would start despite the pause.
         read_handler_pauses(self._instance)
         if self._may_have_missed_running_jobs():
             self._running.read()
@@ -78,8 +86,8 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
     def _may_have_missed_running_jobs(self) -> bool:
         """Return whether a job may be running that this instance has never loaded.
 
-        That job's heartbeat may be short, and call for more frequent rounds. At the default pace, each job is loaded
-        before it starts. A new instance or a slower poll can miss a job.
+        Such a job may have a short heartbeat, which requires more frequent rounds. At the default interval, a round
+        finds each job while it is due, before it starts. A new instance or a slower poll can miss a job.
         """
         return not self._running.were_read or self._round_ms() > _DEFAULT_INTERVAL_MS
 

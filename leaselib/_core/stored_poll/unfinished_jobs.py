@@ -12,7 +12,10 @@ PAGE_SIZE = 500
 
 
 class RunningJobs:
-    """Loads each running job once, so that `StoredJobPoll.job_added` can poll more often if its heartbeat is short."""
+    """Loads each running job once, to learn its heartbeat interval.
+
+    A takeover must start within two heartbeats of the lease's end, so a short heartbeat makes the poll more frequent.
+    """
 
     def __init__(self, instance: InstanceState) -> None:
         self._instance = instance
@@ -46,7 +49,7 @@ class AbandonedJobs:
         return FindJobs("abandoned", offset=self._offset, limit=PAGE_SIZE)
 
     def load(self, page: FoundJobs) -> None:
-        """Load the jobs of a page, so that their plans take the runs over."""
+        """Load the jobs of a page. The planner then decides whether to take their dead runs over."""
         self._load_jobs(name for _, name in page.jobs)
         self._turn_page(page)
 
