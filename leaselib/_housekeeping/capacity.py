@@ -1,4 +1,4 @@
-"""Warn before a store is full. The instances share one entry, so that they do not all repeat the check and warning."""
+"""Warn before a store is full. The last check and warning are stored, so that the instances do not all repeat them."""
 
 from __future__ import annotations
 
@@ -47,7 +47,8 @@ class CapacityCheck:
 
     def __init__(self, store: Store, *, sends_alerts: bool) -> None:
         self._store = store
-        # A program that only logs must not use up the warning of one that sends alerts.
+        # Programs that send alerts have their own entry. Otherwise, a warning that another program has only logged
+        # would count as given, and no alert would be sent.
         self._entry_name = "capacity-alert" if sends_alerts else "capacity-log"
         self._last_warning = LastWarning()
         self._now_ms = 0
@@ -60,14 +61,18 @@ class CapacityCheck:
         all_entries, pong = self._store.send_requests(reads)
         self._now_ms = to_ms(pong.now)
         entries = [entry for entry in all_entries if entry.name == self._entry_name]
-        if entries and abs(self._now_ms - entries[0].at_ms) < CHECK_INTERVAL_MS:  # The clock may have been set back.
+        # With `abs`, an entry from the future cannot block the checks after the clock was set back.
+        if entries and abs(self._now_ms - entries[0].at_ms) < CHECK_INTERVAL_MS:
             return False
         self._last_warning = next(skip_invalid(LastWarning.decode, entries), LastWarning())
         self._save(self._last_warning)
         return True
 
     def run(self, warn: Callable[[Finding], None]) -> None:
-        """Read the usage, and warn if needed. This opens a connection, so the overdue scan must have closed its own."""
+        """Read the usage, and warn if needed.
+
+        This opens a connection. The caller must close its own first, so as not to exceed a limit on connections.
+        """
         usage = self._store._read_usage(REQUEST_TIMEOUT_S)
         if usage is None:
             return

@@ -110,10 +110,10 @@ def _clean_up_jobs(scan: Scan, names: list[str]) -> None:
 
 
 def _has_lost_all_registrants(job: DefinedJob) -> bool:
-    """Return whether a job still counts as defined, although no registration in its record has a definition.
+    """Return whether a job's record still has the mark of a defined job, but no registration with a definition.
 
-    This follows from the record alone. In contrast, `job.dropped` is judged by the instances that have or had the job.
-    If no such instance is known, `job.dropped` is false, unless the job has already been hidden or deleted.
+    `job.dropped` does not detect such a job. It is judged by the instances that have or had the job, and without a
+    registration, none of them is known.
     """
     return job.state.facts.is_defined and not job.versions
 
