@@ -173,8 +173,8 @@ def _split_query(query: str) -> tuple[dict[str, str], str]:
             remaining.append(pair)
 
     # Prisma's URLs have `schema=public`, so refuse a URL with no other option of leaselib as probably copied. The
-    # message names the harm. A URL with further options was written for leaselib, and may name an existing store, so
-    # `needs_confirmation` only keeps it from creating a new one.
+    # message names the harm. A URL with further options may name an existing store, so it is accepted. Unless it has
+    # `create`, `needs_confirmation` keeps it from creating a new store.
     if options == {"schema": "public"}:
         raise ConfigurationError(UNCONFIRMED_PUBLIC_SCHEMA)
     return options, "&".join(remaining)
