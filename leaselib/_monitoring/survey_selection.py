@@ -1,6 +1,6 @@
 """Choose the jobs for a *survey*: the limited set that is read for `status` and the dashboard's first page.
 
-The module `survey` calls these functions, and caches their results. In a store that is too large to read in full:
+The module `survey` calls these functions, and has the caches. In a store that is too large to read in full:
 
 1. `select_flagged` chooses among the jobs with a *flag*, which is a filter such as `failed`, `paused` or `running`.
 2. `discover_handlers` and `list_waiting_jobs` find each handler's next jobs, so that a healthy handler gets a row too.

@@ -37,7 +37,7 @@ def end_of_backlog_ms(state: JobState, schedule: Schedule, refused_ms: int, now_
         if run.live(now_ms) and refused_ms in times:
             last_ms = latest_slot_ms(schedule, min(times[-1], now_ms))
             if last_ms is not None and next_slot_ms(schedule, last_ms) is None:
-                # Let the schedule's final slot wait for the run. No slot follows it, so the job cannot fall behind.
+                # Do not give up the schedule's final slot here. For a stored job, it waits until the run has ended.
                 last_ms = latest_slot_ms(schedule, last_ms - 1)
             return max(refused_ms, last_ms or refused_ms)
     return refused_ms
