@@ -29,7 +29,7 @@ def application_argument(default: str) -> str | None:
     script = _script_info()
     if script is None:
         return default
-    # This attribute is undocumented. If it is missing, the commands that messages suggest merely lack `--app`.
+    # If this attribute is missing, the commands that messages suggest merely lack `--app`.
     return getattr(script, "app_import_path", None)
 
 

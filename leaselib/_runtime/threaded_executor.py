@@ -124,7 +124,7 @@ class ThreadedExecutor(Executor):
             return grace_ms
         timed_out_or_cancelled = self.attempt.abort.grace_end_ms is not None
         # The last part of the stop timeout is reserved for ending the commands and handing their runs over.
-        # Half of that part goes to the commands. They never get more than `COMMAND_GRACE_MS`, so cap it at twice that.
+        # The commands get at most half of that part, and at most `COMMAND_GRACE_MS`, so twice that time is enough.
         reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
         if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:
             return None

@@ -2,6 +2,7 @@
 
 The *guard* is a helper process that runs one command of `ctx.run` or `ctx.call`, and kills it at the lease deadline.
 Each renewal of the lease causes a new `Order` with a later deadline. If the instance freezes, the last order expires.
+An attempt that may outlive its lease, as with `on_store_loss="continue"`, sends no such deadline.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Limits how long a stopping instance waits for the store, so that a slow store cannot make it lose alerts.
+"""Limits how long a stopping instance waits for the store, so that a slow store leaves it time to send its alerts.
 
 Before the process ends, each alert must be either sent or *saved* in the store, from where another instance sends it.
-All other store requests for alerts are called *sharing*. Most of them prevent duplicates, by exchanging what each
-instance has sent or is sending. A duplicate is better than a lost alert, so sharing is cut short first.
+All other use of the store for alerts is called *sharing*. For example, instances prevent duplicates by exchanging what
+each has sent or is sending. An alert can be sent without sharing, so sharing is cut short first.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class StoreBudget:
     def hurry(self, half_ms: int) -> None:
         """Set the end times, so that sharing ends in `half_ms`, and the stop in twice that time. Any thread may call.
 
-        A further call can only bring the end times forward.
+        The store gets at least the stop's first `MIN_STORE_MS`. A further call can only bring the end times forward.
         """
         now_ms = self._boot_ms()
         if self._stop_began_ms is None:

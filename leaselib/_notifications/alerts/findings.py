@@ -34,7 +34,7 @@ class Findings(NamedTuple):
         needs_rerun: Whether a repair would rerun work of one of the alert's jobs.
         hung_instances: The instances on which a call of one of the alert's jobs is hung.
         other_failure: A failed run for the alert to describe in place of its own. An alert has the details of only its
-            latest job. If that job has recovered or is trying again, this is the last failure of another affected job.
+            latest job. If that job has recovered or is trying again, this can be another affected job's last failure.
     """
 
     affected_jobs: tuple[str, ...]

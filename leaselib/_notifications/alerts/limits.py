@@ -2,7 +2,7 @@
 
 An alert's *key* names its alert function, its kind (such as `failed`) and its *topic* (usually a job). Once an alert
 has been sent, later ones with its key wait for an hour, the *quiet period*. An alert with `losses`, such as the lost
-slots of several jobs, has a quiet period for each loss instead, so that one job's lost slots do not delay another's.
+slots of several jobs, has a quiet period for each loss instead, so that one job's alert does not delay another's.
 
 `sent_times` has a time for each key and each *marker* that was sent within the quiet period. An alert adds these:
 

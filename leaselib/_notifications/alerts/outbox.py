@@ -114,9 +114,9 @@ class Outbox:
         return [pending for pending in self.pending.values() if not pending.is_saved and not pending.alert.is_repeated]
 
     def move_to_summary(self, pending: Pending, unsent: Mapping[str, Alert]) -> bool:
-        """Merge an alert into its kind's summary and return True, if its kind has reached `limits.MAX_TOPICS`.
+        """Merge an alert into its kind's summary and return True, if its topic would exceed `limits.MAX_TOPICS`.
 
-        That limit applies to the topics of the alerts in `unsent`, together with those sent within the quiet period.
+        That limit applies to each kind. It counts the alerts in `unsent`, and those sent within the quiet period.
         The summary also replaces the alert in the ledger.
         """
         summary = as_one_of_many(pending.alert, self._program.digest)
