@@ -112,8 +112,8 @@ def _clean_up_jobs(scan: Scan, names: list[str]) -> None:
 def _has_lost_all_registrants(job: DefinedJob) -> bool:
     """Return whether a job's record still has the mark of a defined job, but no registration with a definition.
 
-    `job.dropped` does not detect such a job. It is judged by the instances that have or had the job, and without a
-    registration, none of them is known.
+    `job.dropped` is false for such a job until the job has been hidden. It is judged by the instances that have or had
+    the job, and without a registration, none of them is known.
     """
     return job.state.facts.is_defined and not job.versions
 

@@ -1,8 +1,8 @@
 """Decide when an instance asks the store about stored jobs, which it keeps in memory only while they have work.
 
-Each *round* of the poll sends the queries of the package's other modules together: for due jobs, paused handlers,
-running jobs, the next page of a rewind, and dead runs. In a backlog, the scans for due jobs also continue between
-rounds. `io.recurring` documents the methods that have no docstring here.
+Each *round* of the poll sends the queries of the package's other modules together: for due jobs, paused handlers and
+dead runs, and if needed, for running jobs and the next page of a rewind. In a backlog, the scans for due jobs also
+continue between rounds. `io.recurring` documents the methods that have no docstring here.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         """Return whether a job may be running that this instance has never loaded.
 
         Such a job may have a short heartbeat, which requires more frequent rounds. At the default interval, a round
-        finds each job while it is due, before it starts. A new instance or a slower poll can miss a job.
+        normally loads a job before it starts. A new instance or a slower poll can miss a job.
         """
         return not self._running.were_read or self._round_ms() > _DEFAULT_INTERVAL_MS
 
