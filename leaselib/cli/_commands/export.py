@@ -1,9 +1,9 @@
 """Export jobs as JSON Lines, for `leaselib import`.
 
 The export holds stored jobs with their next slots, the pauses of jobs and handlers, schedule overrides, lost slots and
-queued reruns. It also holds each job's latest run, its last success, and the earlier failures that it has kept. It does
-not hold other runs or the audit log. It includes the jobs' arguments and results, so protect it like the store. To
-switch stores, stop the instances first: what they run after the export would run again.
+queued reruns. It also holds each job's latest run, its last success, and the earlier failures that the job has kept.
+The export does not hold other runs or the audit log. It includes the jobs' arguments and results, so protect it like
+the store. To switch stores, stop the instances first: what they run after the export would run again.
 
 After the import, a stored job continues at its due slot. A one-off whose time has passed runs, subject to its max_late,
 and a finished one stays finished. A job in code catches up as after a restart: its latest run is not repeated, and
