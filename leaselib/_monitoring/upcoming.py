@@ -1,6 +1,7 @@
 """List the next run of each job in time order.
 
-Each handler's `due` index is in that order already. The jobs in code have no such index, so they are read.
+For each handler, the store has an index named `due`, which lists the handler's stored jobs in that order. Jobs in code
+have no such index, so their records are read and sorted here.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The executor for production: real time, real threads and possibly forks."""
+"""The executor for production: real time, real threads and possibly forks.
+
+The base class calls the handler and implements the operations of its `ctx`. This subclass supplies the parts that
+depend on threads: how the handler waits and is woken, and how it changes its attempt under the lock that the engine's
+threads share. A *command* is a subprocess that the handler has started with `ctx.run` or `ctx.call`.
+"""
 
 from __future__ import annotations
 
@@ -109,22 +114,25 @@ class ThreadedExecutor(Executor):
         # A heartbeat without the checkpoint may already be in flight, so allow for two.
         two_heartbeats_ms = 2 * self.attempt.job.options.beat_timeout_ms + self._group.settings.checkpoint_grace_ms
         if self._shard.heartbeats_blocked:
-            # Give up early, because the handler's own transaction may be what locks the store. Waiting until the lease
-            # expires would abort the attempt and roll that transaction back. The checkpoint could then still be
-            # stored, and the next attempt would skip the work that was rolled back.
+            # A transaction has locked the store. It may be the handler's own, which cannot end during this wait, so
+            # give up early. Otherwise the lease would expire, and the abort would roll the transaction back. If the
+            # checkpoint were stored after that, the next attempt would skip work that was never committed.
             return two_heartbeats_ms
         # Wait through any outage that the lease survives, because a failed run is not retried and loses its checkpoint.
         return max(two_heartbeats_ms, self.record.lease_ms)
 
     def _command_grace_ms(self) -> int | None:
-        """Let commands keep running for most of a stop's timeout, by returning None. Then shorten their grace."""
+        """Return the time between SIGTERM and SIGKILL for an aborted attempt's commands, or None to let them run on.
+
+        A stop lets the commands run on for the first part of its timeout, so that they have a chance to finish.
+        """
         grace_ms = super()._command_grace_ms()
         group, now_ms = self._group, clock.SYSTEM.boot_ms()
         if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
         timed_out_or_cancelled = self.attempt.abort.grace_end_ms is not None
-        # The last part of the stop timeout is reserved for ending the commands and handing their runs over.
-        # The commands get at most half of that part, and at most `COMMAND_GRACE_MS`, so twice that time is enough.
+        # Reserve the last quarter of the stop timeout for ending the commands and handing their runs over. The commands
+        # get up to half of it, but never more than `COMMAND_GRACE_MS`, so the reserve is capped at twice that constant.
         reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
         if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:
             return None

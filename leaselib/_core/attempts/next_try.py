@@ -2,8 +2,8 @@
 
 Each run of such a job is a *try*. `_model.later_tries` explains how the next try is kept in the job's record.
 
-The record is updated after the handler has ended and freed its thread, but before the run's outcome is sent. Heartbeats
-continue meanwhile, so these requests outlast an outage just as the outcome does.
+The record is updated after the handler has ended and freed its thread, but before the run's outcome is sent. If the
+store is unavailable, the update is retried. The attempt's heartbeats continue meanwhile.
 """
 
 from __future__ import annotations
@@ -31,8 +31,9 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
     Each update is followed by another read. That covers a conflict, a lost response, and a cancellation that arrived
     just before the update.
 
-    After a takeover, this request may be needed even if the handler wants no further try. The store checks no lease for
-    these updates, so the previous runner may have stored a try, or may still do so. That try is withdrawn or prevented.
+    After a takeover, this request may be needed even if the handler wants no further try, because the store checks no
+    lease for these updates. If the previous runner has stored a try, this request withdraws it. If that runner's update
+    may still arrive, this request replaces the job's version, so that the store refuses the late update.
     """
 
     def __init__(self, shard: ShardState, attempt: ActiveAttempt, outcome: PendingRequest[Any]) -> None:
@@ -93,8 +94,8 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
     def _is_locked_out(self, error: StoreError) -> bool:
         """Return whether the store has answered nothing since it first rejected this request, as with a refused login.
 
-        If so, the outcome cannot be stored either, and retrying costs nothing. If the store answers other requests, do
-        not retry: each rejection would count as an outage of the whole store, and so stop the other jobs.
+        A locked-out instance cannot store the outcome either, so it loses nothing by retrying. But if the store accepts
+        other requests, retries do harm: each rejection counts as an outage of the whole store, which stops other jobs.
         """
         if error.job is not None or self._first_rejection_ms is None:
             return False

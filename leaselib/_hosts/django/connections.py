@@ -38,7 +38,8 @@ def uses_django() -> bool:
 def watch_django_connections() -> None:
     """Before a call, begin to record the query wrappers that packages add to this thread's new connections.
 
-    The module `reset` needs that record to restore the wrappers after it has reset a connection.
+    A third-party backend's connection is reset between calls, which also removes the wrappers of monitoring packages.
+    They are then restored from this record.
     """
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is not None:
@@ -55,8 +56,8 @@ def close_stale_django_connections() -> None:
     with _logging_errors():
         if not hasattr(db, "close_old_connections") or not uses_django() or _is_thread_of_test():
             return
-        # Watch first, because only the wrappers of connection objects that are created afterwards are recorded. Before
-        # Django 4.1, `close_old_connections` creates all of those objects.
+        # Start watching first, because a connection object that already exists is not watched. Before Django 4.1,
+        # `close_old_connections` creates the objects for all databases.
         watch_django_connections()
         with _logging_errors():  # A connection that cannot be closed must still be reset below.
             db.close_old_connections()

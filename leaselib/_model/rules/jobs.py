@@ -144,7 +144,7 @@ def record_start(job: JobRecord, request: ClaimRequest, now_ms: int) -> JobRecor
     """Return the job with its metadata updated for the start of a new run."""
     if "removed" in job.metadata:  # This claim shows that some instance still has the job, so undo the removal.
         job = update_metadata(job, {"removed": None, "expires": None})
-    if request.request_id is not None:
+    if request.request_id is not None:  # Mark the request for this manual run as started, by giving it the slot.
         consumed = run_requests_of(job.metadata)[request.request_id]._replace(slot_ms=request.slot_ms)
         job = update_metadata(job, request_change(request.request_id, consumed))
     metadata = job.metadata
@@ -175,8 +175,8 @@ def record_skip(
 ) -> JobRecord:
     """Return the job with a refused slot recorded. `newest_ms` is the slot of its newest run.
 
-    Nothing is recorded for a manual run, or for a job that has never run. The latest reason for a slot replaces an
-    earlier one, except that `overlap` is final, because it rules out a catch-up.
+    Nothing is recorded for a manual run, or for a job that has never run. If the same slot is refused again, the new
+    reason replaces the old one. But `overlap` stays, because that reason makes the store refuse a catch-up of the slot.
     """
     has_never_run = job.fence == 0
     if has_never_run or request.reason == "manual":
@@ -198,8 +198,8 @@ def record_skip(
 def failures_to_read(job: JobRecord, run: RunRecord) -> list[int]:
     """Return the slots of the failed runs that the store must read and pass to `record_end`.
 
-    The list is empty unless `run` is a successful rerun of a failed job. Such a rerun must not clear the job's failed
-    state if the work of a later slot has failed, and only the failed runs show which slot's work they did.
+    A successful rerun clears the job's `failed` key, unless the work of a later slot has failed. The slots in
+    `failures` cannot decide that, because a rerun has a new slot but does an older slot's work. So the runs are needed.
     """
     if "failed" not in job.metadata or run.status != "success" or run.rerun_of_ms is None:
         return []
@@ -250,8 +250,8 @@ def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: 
     """Return the job after a purge of `slots`, which include all its ended runs, or None if it can be deleted."""
     job = record_trimmed(job, slots, purged=True)._replace(ended=0)
     job = update_metadata(job, {"failed": None, "failures": None})
-    # "keep" is how late a claim of this job may be. Older releases do not store it. Without it, a claim for a purged
-    # slot might arrive at any time, so the record must stay to refuse that claim.
+    # The record must stay while a late claim could repeat a purged slot. "keep" says how late a claim may be. Older
+    # releases do not store that key, and without it no time is known to be safe.
     if has_other_runs or "keep" not in job.metadata or not forgettable(job, now_ms):
         return job
     return None
@@ -264,7 +264,7 @@ def is_listed(job: JobRecord, has_runs: bool, now_ms: int) -> bool:
 
 def forgettable(job: JobRecord, now_ms: int) -> bool:
     """Return whether a job without runs has no definition and is no longer needed to refuse any claim."""
-    if "since" in job.metadata:
+    if "since" in job.metadata:  # The job has a definition.
         return False
     relevant_times = [job.fence, job.floor_ms or 0]  # A fence is at least the start time of its attempt.
     pause = pause_of(job.metadata)
@@ -285,6 +285,6 @@ def has_expired(job: JobRecord, unfinished: Sequence[RunRecord], now_ms: int) ->
     """Return whether a job and all its runs can be deleted without letting a late claim repeat one of them."""
     if "expires" not in job.metadata or now_ms < job.metadata["expires"]:
         return False
-    if "version" in job.metadata:
+    if "version" in job.metadata:  # This is a stored job.
         return not unfinished  # Late claims carry the version, which no longer matches after the deletion.
     return forgettable(job, now_ms) and not any(run.live(now_ms) for run in unfinished)

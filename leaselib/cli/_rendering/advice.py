@@ -44,8 +44,8 @@ def print_failed_slots(
 ) -> None:
     """Print a line for each job with failed slots, and then suggest commands if any job needs a rerun.
 
-    `stored_jobs` are some stored jobs that need a rerun, which `failed_slots` may lack. The commands name one job as an
-    example: the first of `stored_jobs`, or else the first job by name whose `advice` is "rerun".
+    `stored_jobs` names stored jobs that need a rerun. They get no line unless they are also in `failed_slots`, but the
+    first of them is the example in the suggested commands.
     """
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:
@@ -90,8 +90,8 @@ def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
 def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None:
     state = read_state(store, job, 0, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    # Warn only if each slot has its own work. For other jobs, such as one with `covers_missed`, the extra run does the
-    # missing work.
+    # Warn only if each missing slot needs a call of its own. For other jobs, such as one with `covers_missed`, the
+    # extra run has made up for the missing slots.
     needs_each_slot = choose_rule(state, read_fleet(store, timeout)) == "each-slot"
     slot_ms = read_review(store, state, timeout).latest_slot_ms(now_ms) if needs_each_slot else None
     if slot_ms is None:

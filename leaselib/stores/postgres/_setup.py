@@ -21,7 +21,7 @@ RETRY_DELAY_S = 1.0
 
 def migrate(session: Session, schema: str, deadline: Deadline, *, needs_confirmation: bool = False) -> None:
     """Apply the missing migrations. Retry after a lock conflict while the deadline allows a full attempt."""
-    # Limit the retries with a fixed deadline. Each reply may extend `deadline`, even a lock error, so it may not pass.
+    # Each reply, even a lock error, can extend `deadline`. So the retries need a fixed deadline, or they might not end.
     retry_deadline = Deadline(deadline.left(), is_fixed=True)
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_exception(_is_lock_conflict),

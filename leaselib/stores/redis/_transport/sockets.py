@@ -59,7 +59,8 @@ def _connect(target: _Target, options: Mapping[str, Any], deadline: Deadline) ->
         sock.settimeout(connect_timeout_s(options, deadline))
         waiting_since_ns = clock.SYSTEM.boot_ns()
         sock.connect(socket_address)
-        note_reply(waiting_since_ns)  # For an instance's own requests, any reply extends the deadline. See `Deadline`.
+        # The server has answered. An instance's own deadlines limit the store's silence, so extend them by this wait.
+        note_reply(waiting_since_ns)
     except BaseException:
         sock.close()
         raise
