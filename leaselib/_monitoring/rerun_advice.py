@@ -1,7 +1,8 @@
 """Decide whether the commands and the dashboard advise a rerun of a job's missing work.
 
-`JobView.needs_rerun` says only that a repair would make a call. If the job has `covers_missed` and will run again, its
-next success does the same work. An operator can then still start a repair, but is not asked to.
+`JobView.needs_rerun` says that a repair (`leaselib rerun --missing`) would call the job's handler. That is not always
+worth advising: if the job has `covers_missed` and will run again, its next success does the same work. An operator can
+then still start a repair, but is not asked to.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def advice_for(job: JobView, now: datetime) -> RerunAdvice:
 
 
 def advice_by_name(listing: JobListing, jobs: Iterable[DefinedJob]) -> dict[str, RerunAdvice]:
-    """Like `advice_for`, but for jobs that have no view. Omit those for which a repair would make no call."""
+    """Like `advice_for`, but without a `JobView`. Omit those for which a repair would make no call."""
     by_name = {job.state.job: job for job in jobs}
     return {
         name: "next-success" if _needs_only_next_success(listing, by_name[name]) else "rerun"
@@ -72,7 +73,7 @@ def next_success_is_enough(job: JobView, now: datetime) -> bool:
 
 
 def _needs_only_next_success(listing: JobListing, job: DefinedJob) -> bool:
-    """Like `next_success_is_enough`, but for a job that has no view."""
+    """Like `next_success_is_enough`, but without a `JobView`."""
     now_ms = listing.now_ms
     if job.dropped or kinds.of_job(job.state, listing.fleet) != "covers-missed":
         return False
@@ -84,6 +85,7 @@ def _needs_only_next_success(listing: JobListing, job: DefinedJob) -> bool:
 def _runs_once_started(schedule: Schedule | None, now: datetime, *, is_paused: bool) -> bool:
     """Return whether a job will run again as soon as an instance is running.
 
-    A job in code shows no next slot while it has no instance. A rerun would need an instance too, so it would not help.
+    A job in code shows no next slot while no instance has it, so check its schedule instead. Advising a rerun would not
+    help such a job, because the rerun would have to wait for an instance too.
     """
     return not is_paused and schedule is not None and has_slot_after(schedule, now)

@@ -23,7 +23,10 @@ from leaselib._monitoring.summary import MAX_ROWS_PER_HANDLER, Survey, summarize
 from leaselib._monitoring.views import JobView
 
 MAX_WATCHED_JOBS = 25
-"""How many jobs are read on every refresh. It is below `READS_PER_REFRESH`, so that all others get their turn."""
+"""How many jobs `jobs_to_watch` returns at most.
+
+Each survey rereads `READS_PER_REFRESH` cached jobs, the watched ones first. This is lower, so the others get a turn.
+"""
 MAX_CHECKED_NAMES = 3_000
 """How many job names `may_omit_recurring_jobs` checks. That costs a few round trips for every new roster."""
 WAITING_COUNT_LIMIT = 1_000
@@ -82,10 +85,13 @@ def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[st
 
 
 def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[str]) -> bool:
-    """Return whether `roster` may lack a recurring job, which could have a failed slot that no index shows.
+    """Return whether a recurring job may exist outside `roster`.
 
-    A recurring job leaves the `failed` index at its next success. Only the names are checked: a name with the checksum
-    that `enqueue` generates belongs to a one-off. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.
+    Such a job could have missing work that the survey overlooks. Its next success removes it from the `failed` index,
+    although the failed slot still needs a rerun.
+
+    The jobs are judged by their names, without being read. `enqueue` puts a checksum into the names that it generates,
+    so a name with that checksum is a one-off's. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.
     """
     # The names are read lazily, so reading stops at the first one outside the roster that lacks the checksum.
     names = listing.candidates([FindJobs("all")], MAX_CHECKED_NAMES)
@@ -94,10 +100,11 @@ def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[st
 
 
 def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:
-    """Return the jobs that have a row of their own, and then those that are likely to change soon.
+    """Return up to `MAX_WATCHED_JOBS` jobs that the next survey should read again.
 
-    The rows come first because they are on the screen. A job beyond the limit is still read as soon as it gets or
-    loses a flag, such as `running`.
+    The summary shows some jobs in their own rows, and combines the others into one row per handler. The jobs with their
+    own rows come first, because they are on the screen. Those that are likely to change soon follow. A job that does
+    not fit is still read again as soon as it gets or loses a flag, such as `running`.
     """
     names = [row.name for row in summarize(survey, now, folds_one_offs=True) if isinstance(row, JobView)]
     for job in survey.jobs:

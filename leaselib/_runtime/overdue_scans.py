@@ -1,6 +1,8 @@
 """The thread that scans for overdue and blocked jobs, and for a nearly full store. `_housekeeping` has the rules.
 
 `find_overdue` also cleans up the store, for example by deleting expired jobs.
+
+The scans run in `Patience` blocks, in which a request does not time out as long as a slow store keeps answering.
 """
 
 from __future__ import annotations
@@ -64,6 +66,7 @@ class OverdueScans:
                         with self._group.lock:
                             self._emit(event, job=job, slot_ms=slot_ms, error=explanation, handler=handler)
                         self._has_emitted = True
+                # The instances take turns, so the check is not due if another one has made it recently.
                 is_capacity_check_due = not self._is_stopping() and capacity.take_turn()
             self._has_warned = False
             if is_capacity_check_due:
@@ -73,14 +76,16 @@ class OverdueScans:
         except Exception:  # noqa: BLE001
             with self._group.lock:
                 self._group.report_internal_error()
-        if self._has_emitted:  # `end_scan` starts the event thread, which an instance without findings may not need.
+        # `end_scan` logs a summary of the overdue jobs. Skip it until a scan has found something, because it would
+        # start the event thread, which this instance may not need otherwise.
+        if self._has_emitted:
             self._events.end_scan()
 
     def _check_capacity(self, check: CapacityCheck) -> None:
         try:
             with Patience():
                 check.run(self._report_nearly_full)
-        except StoreError as error:  # The instance's own requests report an outage.
+        except StoreError as error:  # Do not warn, because the instance's other requests report an outage.
             _log.info("Could not finish checking how full the store is: %s", error)
 
     def _report_nearly_full(self, finding: Finding) -> None:

@@ -47,7 +47,8 @@ class _ExecutorPerCall:
         call = _current_call.get()
         if call is None or call.has_ended:
             return self._shared.submit(function, *arguments, **options)
-        # Make schedulers stop before Python closes the pools at exit. Afterwards, a handler's async queries would fail.
+        # At exit, Python closes all thread pools, and the async queries of a handler that still runs would then fail.
+        # This call makes the schedulers stop before that.
         expect_pools()
         executor = call.executor = call.executor or ThreadPoolExecutor(max_workers=1)
         return executor.submit(function, *arguments, **options)
@@ -71,7 +72,11 @@ def own_thread_for_async_queries() -> Observation:
 
 @best_effort("asgiref", "close the connections of async queries, so a tenant can pass to later jobs")
 def _replace_shared_executor(module: Any) -> None:
-    """Install `_ExecutorPerCall`. Without it, a connection's state, such as the selected tenant, reaches later jobs."""
+    """Install `_ExecutorPerCall`.
+
+    Without it, the async queries of all jobs share a connection. A job could then inherit the state that an earlier
+    job has left there, such as the selected tenant of a multi-tenant application.
+    """
     bridge = module.SyncToAsync
     shared = bridge.single_thread_executor
     if isinstance(shared, _ExecutorPerCall):

@@ -1,4 +1,8 @@
-"""Store a one-off under a new name, so that it cannot start before the caller's transaction has committed."""
+"""Implement `enqueue`, which stores a one-off under a generated name.
+
+The job must not start before the caller's transaction has committed. So it is normally written either in that
+transaction, or after the commit.
+"""
 
 from __future__ import annotations
 
@@ -50,9 +54,11 @@ class NewOneOff(Put):
         super().__init__(store, name, handler, At(from_ms(0)), kwargs, retention, **options)
 
     def plan_edit(self, state: JobState, now_ms: int) -> Change | None:
+        """Return the change that creates the job. It is called again if a write has to be retried."""
         if state.metadata:
-            # The name is new, so the record is from this call's own write, whose response was lost. `plan` did not find
-            # that write's version, so the job has been edited or deleted since. Do not undo that.
+            # The name is new, so this record comes from an earlier write of this call, whose response was lost.
+            # `Put.plan` does not get here if the job is still as it was written. So somebody has edited or deleted the
+            # job since, and another write would undo that.
             return None
         self.schedule = At(from_ms(now_ms + self.delay_ms))
         self._definition = self._definition._replace(schedule=self.schedule.describe())
@@ -85,7 +91,10 @@ def enqueue(
     wake_instance: Callable[[], None],
     rollbacks: TestCaseRollbacks,
 ) -> None:
-    """Store a job now, in a transaction or after a commit. Call `wake_instance` once a poll can find it."""
+    """Store a job now, in a transaction or after a commit.
+
+    `wake_instance` makes this process's scheduler look for due jobs. In `atomic()`, that normally follows the commit.
+    """
 
     def write(in_transaction_of: Any) -> None:
         if in_transaction_of is None:

@@ -116,8 +116,8 @@ class IndexSearch:
         for _ in range(MAX_PAGE_READS):
             found = self._answer_from_page(request, page)
             if request.index_name == "due" and self._findings.corrections.unavailable:
-                # The response omits unavailable jobs, so the page has spare rows to replace them. Check those rows too.
-                # Each further unavailable job widens the next read, so a few reads get past many such jobs.
+                # `found` drops unavailable jobs, so the page was read with spare rows to replace them. Check the spare
+                # rows too. Each unavailable job among them enlarges the next page, so a few reads get past many.
                 rows, _total = value_of(page.result)
                 self._checker.check_and_repair(member.job for member in decode_index_rows(rows))
             else:
@@ -128,7 +128,10 @@ class IndexSearch:
         return self._answer_from_page(request, page)
 
     def _answer_from_runs(self, request: FindJobs, result: Result | StoreError) -> FoundJobs:
-        """Check every job in the index, because heartbeats do not update it, nor do finishes on a sharded store."""
+        """Answer a request for `running` or `abandoned` by checking every job in that index.
+
+        The index alone can be outdated, because heartbeats do not update it. Nor do finishes on a sharded store.
+        """
         if isinstance(result, StoreError):
             raise result
         self._checker.check_and_repair(result.value)

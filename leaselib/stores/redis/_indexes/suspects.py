@@ -1,22 +1,20 @@
 """Find the jobs whose index entries may be missing or outdated.
 
-A job's *entries* are its times in the job indexes. A sharded store writes them separately from the job, so `upkeep`
-leaves hints for readers. A *mark* asks them to check one job. Claims and finishes set their marks only afterwards, so
-readers also check the index `watched`, which has the jobs that are due, requested or running.
+A job's *entries* are its times in the job indexes. A sharded store writes them separately from the job, so they can be
+wrong. A search of the indexes therefore first checks some jobs, the *suspects*. They come from three *sources*:
 
-The jobs to check are the *suspects*. They come from three places, and `source` in this module names one of those:
-
-| source | reveals |
+| source | suspects |
 | --- | --- |
 | `unindexed` | the jobs that release 0.1 wrote without entries. Indexing them is the store's only migration. |
-| `marks` | the jobs of a sharded store that are being written, or have been changed |
-| `watched` | the claims and finishes on a sharded store whose jobs have not been marked |
+| `marks` | the jobs of a sharded store that a writer has *marked*, because it is changing them or has changed them |
+| `watched` | the jobs of a sharded store that are due, requested or running |
 
-A search reads only a *window* of `marks` and of `watched`, and the next search continues after that window.
+`watched` is needed because a claim or a finish marks its job only afterwards. A search reads only a part of `marks` and
+of `watched`, called a *window*. The next search continues after that window.
 
 A mark is the text "<token> <job>". A mark that announces a write has the writer's token, and must stay until the writer
 removes it or it expires. A mark for a finished change has an empty token, and may be removed as soon as the job has
-been indexed again.
+been indexed again. `upkeep` writes the marks.
 """
 
 from __future__ import annotations

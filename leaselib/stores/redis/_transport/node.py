@@ -1,6 +1,9 @@
 """Connections to individual servers. This is the only module that uses redis-py's connection internals.
 
 redis-py authenticates and parses replies. Its retries are disabled, and every wait is limited by the caller's deadline.
+
+The requests of an instance have a *patient* deadline, so that they can wait for a slow server that keeps answering.
+After each reply, `note_reply` extends such a deadline by the time spent waiting for that reply.
 """
 
 from __future__ import annotations
@@ -68,8 +71,9 @@ class NodeConnection:
         self._health_check_interval_s: float = options.get("health_check_interval") or math.inf
         self._has_replied = False
         self._last_used_ns = clock.SYSTEM.boot_ns()
-        # Not every store is closed, such as a dashboard's. The garbage collector may then reach the socket before the
-        # driver has closed it, and its ResourceWarning would fail an unrelated test of the application.
+        # Close the socket when this object is collected, because some stores, such as a dashboard's, are never closed.
+        # Otherwise, the garbage collector may reach the socket before the driver has closed it. The resulting
+        # ResourceWarning would fail an unrelated test of the application.
         weakref.finalize(self, driver._sock.close).atexit = False
 
     def send(self, payload: bytes, deadline: Deadline) -> None:
@@ -93,7 +97,7 @@ class NodeConnection:
                 raise redis.ConnectionError("the connection was lost while in use") from error
             raise
         self._has_replied = True
-        note_reply(waiting_since_ns)  # For an instance's own requests, any reply extends the deadline. See `Deadline`.
+        note_reply(waiting_since_ns)
         return reply
 
     def call(self, *arguments: str | bytes | int, deadline: Deadline) -> Any:
@@ -209,7 +213,7 @@ def _accepts_open_socket() -> bool:
 
 def _handshake(driver: Any, options: Mapping[str, Any], deadline: Deadline) -> None:
     """Let the driver set up TLS, authenticate and select the database."""
-    # Keep half of the time for the command that follows, unless replies extend the deadline anyway (`is_patient`).
+    # Keep half of the time for the command that follows. A patient deadline needs no reserve, as replies extend it.
     step_s = deadline.left() if deadline.is_patient else deadline.left() / 2
     driver.socket_timeout = min(step_s, options.get("socket_timeout", math.inf))
     driver.socket_connect_timeout = connect_timeout_s(options, deadline)
