@@ -59,7 +59,8 @@ def slugify(job: str) -> str:
     loses_letters = any(char.isalnum() and not char.isascii() for char in unaccented)
     if slug and len(slug) <= MAX_SLUG_LENGTH and not loses_letters:
         return slug
-    # What remains of the name may not distinguish it from others. The result also fits Sentry's limit of 50.
+    # The slug is empty, too long or lacks some letters, so append a hash to keep different names apart. The result has
+    # at most 49 characters, which also fits Sentry's limit.
     digest = hashlib.sha256(job.encode(errors="surrogatepass")).hexdigest()[:8]
     return f"{slug[:40]}-{digest}".lstrip("-")
 

@@ -19,7 +19,10 @@ from leaselib.stores import Store
 
 
 class History(NamedTuple):
-    """A job's latest runs and its gaps, both newest first. Gaps that are listed as missing can precede all runs."""
+    """A job's latest runs and its *gaps*, which are ranges of slots with no run to show. Both are newest first.
+
+    A gap can be older than all these runs if the job lists it as missing work.
+    """
 
     runs: Sequence[Run]
     gaps: Sequence[Gap] = ()
@@ -59,7 +62,7 @@ def _is_accounted_for(slot: datetime, runs: Sequence[Run], gaps: Sequence[Gap]) 
 
 
 def runs_at(store: Store, job: str, slots: Iterable[datetime], timeout: float) -> list[Run]:
-    """Return the runs for those of the slots that have a readable one."""
+    """Return the runs of these slots. Omit a slot if it has no run, or if its run cannot be read."""
     requests = [GetRun(job, to_ms(slot)) for slot in slots]
     if not requests:
         return []
@@ -74,7 +77,7 @@ def runs_at(store: Store, job: str, slots: Iterable[datetime], timeout: float) -
 
 
 def failed_runs(store: Store, job: JobView, recent: Iterable[Run], timeout: float) -> list[Run]:
-    """Return the unsuccessful runs among the recent ones and those that the store has retained, newest first."""
+    """Return the unsuccessful runs in `recent`, and the older ones that `job.failures` names, newest first."""
     runs = {run.slot: run for run in recent if run.status in ("failed", "interrupted")}
     older = runs_at(store, job.name, [slot for slot in job.failures if slot not in runs], timeout)
     return sorted([*runs.values(), *older], key=lambda run: run.slot, reverse=True)

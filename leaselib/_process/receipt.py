@@ -48,7 +48,8 @@ class StartReceipt:
         # Sleep once instead of polling, because each wake-up takes the GIL. uWSGI forks from C code, possibly while
         # this thread holds the GIL. The worker would then inherit the GIL in a locked state, and could hang.
         clock.sleep(WAIT_S)
-        if self.is_awaited_here and not self.is_signed:  # Under gevent, the forks inherit this wait.
+        # Check the process again. Under gevent this thread is a greenlet, so it also continues in each fork.
+        if self.is_awaited_here and not self.is_signed:
             _log.error(
                 "No jobs run yet. Process %d is a server's master, so it left start() to the workers that it forks, "
                 "but none has started the jobs within %d s. Call start() while the application loads, and do not wait "

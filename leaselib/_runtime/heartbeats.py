@@ -35,7 +35,7 @@ class Heartbeats:
         self._standby = group.new_condition()
         self._thread_numbers = itertools.count(1)
         self._thread_count = 0
-        self._worker_count = 0
+        self._worker_count = 0  # The number of pool threads.
         # Keep one thread even without pool threads, to renew the lease of a run whose outcome must be sent again.
         self._min_threads = 1
 

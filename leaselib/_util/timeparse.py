@@ -250,8 +250,8 @@ def _parse_clock(text: str) -> tuple[time, str] | None:
 def _parse_zone(text: str) -> tzinfo | None:
     """Parse UTC, an offset or a name such as `Europe/Paris`. Return None, which means the local zone, for other text.
 
-    Other text is empty, or an abbreviation such as `CET`. Abbreviations are ambiguous, so `_to_utc` accepts only that
-    of this machine's zone.
+    The text is then empty, or an abbreviation such as `CET`. Abbreviations are ambiguous, so `_to_utc` accepts one only
+    if it names this machine's zone.
     """
     if text.upper() in ("Z", "UTC", "GMT"):
         return timezone.utc

@@ -1,4 +1,9 @@
-"""Keeps a `DueScan` going for each handler whose jobs this instance can start."""
+"""Find the due stored jobs of each of this instance's handlers, so that they are loaded into memory and can start.
+
+An instance polls the store periodically, and each poll is a *round*. In a round, each handler's `DueScan` reads the
+index of due jobs, and asks for about as many to be loaded as can start soon. If more jobs are due, the handler has a
+*backlog* (`has_more`). Its scan then continues as the loaded jobs start, without waiting for the next round.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,7 @@ from leaselib._model.entries import HANDLER_PREFIX
 
 
 class DueJobs:
-    """The scans of all handlers. Each begins with a round of the poll, and continues between rounds in a backlog."""
+    """The scans of all handlers."""
 
     def __init__(self, instance: InstanceState) -> None:
         self._instance = instance
@@ -16,14 +21,15 @@ class DueJobs:
         self._last_recovery_ms: int | None = None
 
     def start_round(self, now_ms: int) -> None:
-        """Look for due jobs. Those of a paused or hung handler stay due, for later or for other instances."""
+        """Start each handler's scan. Omit paused and hung handlers, whose jobs stay due in the store."""
         instance = self._instance
         store_ms = instance.poll_shard.store_ms(now_ms)
         hung = instance.hung_keys()
         self._retry_unloadable_jobs(now_ms)
         enqueued, instance.enqueued = instance.enqueued, {}
         for handler in instance.handlers:
-            # The first call records since when this instance has had the handler, which the planner needs later.
+            # On the first round with this handler, record the time. The planner needs it to tell whether a late slot
+            # was missed during downtime.
             instance.attendance.watching_since_ms(handler, store_ms)
             pause = instance.handler_pauses.get(handler)
             is_paused = pause is not None and pause.is_active(store_ms)
@@ -33,15 +39,18 @@ class DueJobs:
             if handler not in self._scans:
                 self._scans[handler] = DueScan(instance, handler)
             scan = self._scans[handler]
-            # If this process has just enqueued a job, load it in the poll's own batch to save a round trip. Skip that
-            # in a backlog, where the job would wait anyway. Also skip it on a sharded store, where the job could be
-            # read before the handlers' pauses, and so start despite a pause.
+            # If this process has just enqueued a job, load it in this round's batch, which saves a round trip.
+            # In a backlog that gains nothing, because the job would wait anyway. On a sharded store it is unsafe: this
+            # round also reads which handlers are paused, and the job could arrive first and start despite a pause.
             if handler in enqueued and not scan.has_more and not instance.poll_shard.is_sharded:
                 instance.poll_shard.jobs_to_prefetch.append(enqueued[handler])
             scan.start_round(now_ms)
 
     def _retry_unloadable_jobs(self, now_ms: int) -> None:
-        """Let the scans see the jobs that could not be loaded: each after its backoff, and all after an outage."""
+        """End the backoffs that have expired, and all of them after an outage.
+
+        A job gets a backoff if it could not be loaded. The scans skip the job until its backoff ends.
+        """
         instance = self._instance
         recovery_ms = max(shard.health.recovered_ms or 0 for shard in instance.shards)
         if recovery_ms != self._last_recovery_ms:

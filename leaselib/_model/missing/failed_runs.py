@@ -15,7 +15,7 @@ from leaselib.schedules import At
 
 
 def counts_as_failed(state: JobState) -> bool:
-    """Return whether a one-off was missed, or a run failed and none for that slot or a later one has succeeded."""
+    """Return whether a run has failed, with no success since for its slot or a later one. A missed one-off counts."""
     return state.facts.has_failed or has_unrecorded_failure(state)
 
 
@@ -32,8 +32,8 @@ def has_unrecorded_failure(state: JobState) -> bool:
     The job's registration then adds the run to `failures`. See `edits.record_failure_of_old_release`.
     """
     newest = state.newest
-    # Those versions stored neither a job's definition nor the schedule that `leaselib import` brings along. So a record
-    # with either one comes from a version that writes `failures`.
+    # Those versions stored neither a job's definition nor the schedule that `leaselib import` adds. If the record has
+    # either, it was written by a newer version, which records its failures.
     records_outcomes = state.facts.is_defined or registry.IMPORTED_SCHEDULE_KEY in state.metadata
     if newest is None or records_outcomes or newest.rerun_of_ms is not None:
         return False
@@ -95,7 +95,8 @@ def missed_last_slot_ms(state: JobState, now_ms: int) -> int | None:
     elif facts.is_stored or facts.has_deleted_runs:
         return None  # The lack of a run proves nothing here, because the run may have been deleted.
     elif isinstance(schedule, At) and now_ms > schedule.slot_ms + (facts.overdue_after_ms or 0):
-        slot_ms = schedule.slot_ms  # It was in the past when the job was first registered, so it is not listed as lost.
+        # The one-off's time had already passed when the job was first registered, so it is not listed as lost.
+        slot_ms = schedule.slot_ms
     else:
         return None
     if state.newest is not None and state.newest.slot_ms >= slot_ms:

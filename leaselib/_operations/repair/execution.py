@@ -3,6 +3,10 @@
 A job's queue of reruns is limited, so the repair *follows* each job: it polls the record, counts the reruns that have
 ended, and queues more. `JobRepair` makes those decisions for one job, and this module does the I/O. The progress is
 kept only in memory. After an interruption, the queued reruns still run, and the other slots stay listed as missing.
+
+A *call* is a run that the plan needs: a rerun, or the takeover of a dead run. A job's `rule` says how many it needs.
+With `each-slot`, for example, it needs one for each missing slot. With `no-context`, the function takes no `ctx`, so
+all its calls are alike and one is enough.
 """
 
 from __future__ import annotations
@@ -32,8 +36,8 @@ from leaselib.errors import LeaselibError
 
 MIN_POLL_INTERVAL_S = 0.02
 MAX_POLL_INTERVAL_S = 0.25
-"""When a job's queue runs empty, an instance reads it once more after `REFILL_CHECK_MS` (`_core.jobs.repair_recorder`).
-This interval is shorter, so that the repair has refilled the queue by then, and the next rerun starts promptly."""
+"""This must be shorter than `REFILL_CHECK_MS` in `_core.jobs.repair_recorder`. When a job's queue runs empty, an
+instance waits that long and looks once more. If the repair has refilled the queue, the next rerun starts promptly."""
 MAX_POLLED_JOBS = 500
 """How many jobs a poll reads. Only a repair's first and last polls read all jobs, because doing so in every poll would
 make the cost grow with the square of their number."""
@@ -198,7 +202,8 @@ class PlannedRepair(Action):
     def _refresh_work(self, state: JobState, fleet: Fleet, now_ms: int) -> MissingWork:
         """Return what a job is still missing. Read its history only if its state has changed.
 
-        Such a read also updates the job's `holds`, the slots to try again, and `result.failed_calls`.
+        Such a read also updates `result.failed_calls`, and the job's `holds`: the cancelled or hung work that the
+        repair omits. If an awaited dead run has been ended instead of taken over, its slot can get a rerun.
         """
         name, state = state.job, without_traceback(state)
         reviewed_state, work = self._reviews.get(name, (None, None))
@@ -255,10 +260,10 @@ class PlannedRepair(Action):
         return job
 
     def _dismiss(self, jobs: list[JobPlan]) -> None:
-        """Dismiss the slots before the last success of functions without `ctx`.
+        """For each of these functions without `ctx`, dismiss the missing slots that precede its last success.
 
-        Report a job as dismissed only if none of its planned slots is left. So the latest of them must precede that
-        success, and also every range of slots that stays listed as missing.
+        Add a job to `result.dismissed` only if none of its planned slots is left. That is the case if its latest
+        planned slot is earlier than that success, and earlier than every range of slots that is still missing.
         """
         last_planned_slots = {job.state.job: max(job.work.end_slots) for job in jobs}
         cleared: dict[str, bool] = {}

@@ -34,8 +34,8 @@ class Deletion:
         """
         change = put_planning.plan_delete(state, now_ms)
         if change is not None:
-            # Slots that are due but have not started will now never run. Settle them in a copy of the state, as the
-            # start of a pause would, so that the warning also names those that count as lost.
+            # Slots that are due but have not started will now never run, and the warning should name those that are
+            # lost. A pause records such slots too, so compute what a pause would record, and apply that to a copy.
             settled = self._settler.before_pause(Change({}, {}), state, now_ms).change
             self._missing_work[state.job] = self._describe_listed_slots(with_changes(state, settled.changes), now_ms)
         return change
@@ -60,8 +60,9 @@ class Deletion:
         if change is None:
             return None
         unchanged = state.facts.expected("paused")  # Do not delete a job that is paused meanwhile.
-        # Reset `keep`, so that the job's runs are removed soon. That key retains them while a late claim could repeat
-        # them, which is long with a large `catch_up`. But the store refuses such a claim anyway, for its old version.
+        # Reset `keep`, so that the job's runs are removed soon. That key normally keeps them for as long as a late
+        # claim could repeat one, which is long with a large `catch_up`. It is not needed here, because the store
+        # refuses a claim for the deleted version of the job anyway.
         return Change({**change.changes, "keep": 0}, change.expected | unchanged)
 
     def write(self, plans: dict[str, Plan]) -> dict[str, Result]:

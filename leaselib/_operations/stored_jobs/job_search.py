@@ -1,4 +1,9 @@
-"""Read stored jobs back, and find them through the indexes."""
+"""Read stored jobs back, one by name or all that meet some conditions.
+
+A search first takes candidates from the store's indexes, and then reads each candidate to test the conditions. An index
+is a list of jobs that is sorted by a time. `due` has a handler's jobs by when their next slot can start, `paused` has
+jobs by the end of their pause, and `expires` has finished jobs by when they may be deleted. See `_model.rules.indexes`.
+"""
 
 from __future__ import annotations
 

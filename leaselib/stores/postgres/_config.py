@@ -172,9 +172,9 @@ def _split_query(query: str) -> tuple[dict[str, str], str]:
         elif pair:
             remaining.append(pair)
 
-    # Prisma's URLs have `schema=public`, so refuse a URL with no other option of leaselib as probably copied. The
-    # message names the harm. A URL with further options may name an existing store, so it is accepted. Unless it has
-    # `create`, `needs_confirmation` keeps it from creating a new store.
+    # Refuse `schema=public` if it is the only option of leaselib, because the URL was probably copied from Prisma.
+    # Accept it with further options, because the URL may then name an existing store. Even so, `needs_confirmation`
+    # keeps such a URL from creating a new store, unless it has `create`.
     if options == {"schema": "public"}:
         raise ConfigurationError(UNCONFIRMED_PUBLIC_SCHEMA)
     return options, "&".join(remaining)

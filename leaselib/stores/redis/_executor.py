@@ -126,10 +126,11 @@ class ScriptExecutor:
             raise self.store_error(cause, node=node) from None
 
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
-        """Translate an error. A shard's failure affects only its jobs, and is transient because it may fail over.
+        """Convert an error to a `StoreError`.
 
-        If such a failure would otherwise be permanent, as with a denied permission, it becomes a `RejectionError`.
-        An instance retries that like an outage, but its health check can report the store as misconfigured.
+        On a sharded store, an error for one job is always made transient, because that job's node may fail over.
+        If the error would otherwise be permanent, as with a denied permission, it gets the class `RejectionError`.
+        An instance retries after it as in an outage, but its health check can report the store as misconfigured.
         """
         with invoked_as(self._invocation):
             translated = to_store_error(error, self._describe(node))
@@ -182,7 +183,10 @@ class ScriptExecutor:
         return results
 
     def _operation_error(self, keys: KeyPair, node: Node, message: str, rejected_key: str | None) -> StoreError:
-        """Blame the stored data only if the script could not parse it, or if its key has the wrong type."""
+        """Return the error of one operation. `rejected_key` is set if Redis refused a command on that key.
+
+        Report malformed data only if the script could not parse the data, or the operation's key has the wrong type.
+        """
         if rejected_key is not None:
             is_own_key = rejected_key.encode() in (keys.first, keys.second)
             if "WRONGTYPE" not in message:

@@ -1,8 +1,9 @@
 """Make room on a full server by deleting the jobs whose retention has ended.
 
-Housekeeping cannot do that: choosing the instance for its scan takes a write, which a full server refuses. Instead, a
-process examines one page of the expired jobs after a refused batch. Jobs with missing work are deleted last, and each
-is named in a warning.
+Housekeeping normally deletes these jobs. But it first elects an instance, which takes a write, and a full server
+refuses writes. So a process whose batch has been refused examines one page of the expired jobs itself.
+
+Jobs with missing work are *spared* at first. They are deleted last, and each is named in a warning.
 """
 
 from __future__ import annotations

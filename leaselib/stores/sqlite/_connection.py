@@ -75,8 +75,8 @@ class SQLiteConnection:
         try:
             if all(is_read(request) for request in requests):
                 return self._read(partial(self._execute_requests, requests, limit_s=None), deadline_s)
-            # The claimed job may be a backup that copies the database file, which lacks the commits in the -wal file.
-            # So `_checkpointer` treats a claim as more urgent than other writes.
+            # A checkpoint is more urgent after a claim than after other writes. The claimed job may be about to copy
+            # the database file, and that copy would lack the commits that are still in the -wal file.
             occasion: Occasion = "claim" if ClaimRequest in map(type, requests) else "write"
             while remaining := requests[len(responses) :]:
                 work = partial(self._execute_requests, remaining, limit_s=MAX_WRITE_TRANSACTION_S)

@@ -1,10 +1,14 @@
-"""Compare jobs' stored index entries with those that their own keys call for, and rewrite the wrong ones.
+"""Check jobs' index entries against the jobs' own keys, and rewrite the wrong entries.
+
+An *entry* is a job's time in one index. A *search* (`reader`) answers `FindJobs` requests from the indexes, and first
+has this module check the *suspects*, which are the jobs whose entries may be wrong. If an entry cannot be rewritten, as
+for a read-only user, the check records a *correction*, which that search applies to its answer in memory.
 
 A check reads a job's *stored* entries, inspects the job to derive its *expected* entries, and compares the two. A
 single server rewrites them atomically. A sharded store cannot, and relies on two things that `upkeep` maintains:
 
 - A job's *stamp* is a random value that each write of its entries replaces. A rewrite is refused if it has changed.
-- A *mark* asks readers to check a job. A rewrite removes the job's expired marks.
+- A *mark* makes a job a suspect. A rewrite removes the job's expired marks, which `Suspects.expired_tokens` names.
 """
 
 from __future__ import annotations
@@ -26,10 +30,11 @@ from leaselib.stores.redis._indexes.suspects import Suspects
 JOBS_PER_CHECK = 1000
 """How many jobs are checked and repaired at a time.
 
-The first search indexes all jobs that release 0.1 wrote. With batches, it makes progress even if it times out.
+Release 0.1 wrote no entries, so the first search after an upgrade must check all jobs. With batches, that search makes
+progress even if it times out.
 """
 
-# The entries for a malformed job that has none. They keep the job in listings, so that an operator can find it.
+# A malformed job without stored entries gets these. They keep the job in listings, so that an operator can find it.
 _MALFORMED_JOB: Entries = {"all": 0, "code": 0, "listed": 0}
 
 
@@ -109,8 +114,8 @@ class EntryChecker:
         return [job for job in jobs if job not in self._findings.corrections.unavailable]
 
     def _needs_rewrite(self, job: str, stored: Entries) -> bool:
-        # Rewrite a job in `damaged` even if its entries are right. Only a rewrite removes its mark or records it as
-        # indexed, so later searches would otherwise check it again.
+        # `damaged` has the jobs that have an expired mark, or are not yet recorded as indexed. Such a job stays a
+        # suspect until it is rewritten, so rewrite it even if its entries are right.
         return stored != self._findings.expected[job] or job in self._suspects.damaged
 
     def _note_jobs_on_failed_nodes(self, jobs: Sequence[str]) -> None:

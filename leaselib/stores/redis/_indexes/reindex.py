@@ -1,5 +1,9 @@
 """Rebuild the indexes from the jobs' own keys. See `lua/reindex.lua`.
 
+A job's *entries* are its times in the indexes. The hash `entries` keeps a copy of them for each job. A reindex has
+three passes: it rewrites the entries of existing jobs, removes those of deleted jobs, and then removes the stale
+members that remain in the indexes.
+
 Each step reads one page of a SCAN command, so memory stays flat. Each write is atomic or conditional, and nothing is
 cleared first, so instances can keep running and an interrupted reindex does no harm.
 """
@@ -37,7 +41,7 @@ class Reindexer:
         self._index_keys = dict(zip(INDEX_NAMES, keys, strict=True))
 
     def run(self, progress: Callable[[int], None]) -> int:
-        """Index every job, remove the entries that no job calls for, and return the number of jobs."""
+        """Run the three passes, and return the number of jobs."""
         done = malformed = 0
         first_error = None
         for jobs in self._scan_jobs():
@@ -72,7 +76,7 @@ class Reindexer:
         return list(slot_by_node.values())
 
     def _scan_indexed_jobs(self) -> Iterator[list[str]]:
-        """Yield the jobs that have stored index entries, and then the members of the job set (see `_keys`)."""
+        """Yield the jobs that the hash `entries` names, and then those in the job set, which lists the jobs in code."""
         for fields in self._scan_names(b"HSCAN", self._index_keys["entries"]):
             yield list({_job_of_field(field) for field in fields})
         yield from self._scan([b"SSCAN", self._job_set], self._index_slot)
@@ -123,6 +127,8 @@ class Reindexer:
         """Write all entries of the jobs, and return the errors of the malformed ones."""
         if not self._keyspace.sharded:
             return _job_errors(self._run([self._executor.on_job(job, "reindex_job") for job in jobs]))
+        # A sharded store cannot read a job and write its entries in one call. Each write of the entries replaces their
+        # *stamp*, a random value. So read the stamp first, and store the new entries only if it is still the same.
         stamps = [stored.stamp for stored in read_entries(self._executor, jobs, Deadline(self._timeout))]
         inspected = inspect_jobs(self._executor, jobs, Deadline(self._timeout))
         token = randomness.SYSTEM.token()
