@@ -43,7 +43,7 @@ class LastWarning(NamedTuple):
 
 
 class CapacityCheck:
-    """One scan's check, in two steps. Both raise StoreError if the store fails."""
+    """One check of the store's usage. Call `take_turn`, and then `run` if it returned True. Both raise StoreError."""
 
     def __init__(self, store: Store, *, sends_alerts: bool) -> None:
         self._store = store
@@ -54,7 +54,7 @@ class CapacityCheck:
         self._now_ms = 0
 
     def take_turn(self) -> bool:
-        """Return whether a check is due. If so, begin the next interval, which counts from the entry's last write."""
+        """Return whether a check is due. If so, rewrite the entry, because its time marks the last check."""
         if not self._store._reports_usage:
             return False
         reads: list[Request[Any]] = [ListEntries(EntryKind.OVERDUE_SCAN), Ping()]

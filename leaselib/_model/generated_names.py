@@ -2,16 +2,16 @@
 
 | digits | content | purpose |
 | --- | --- | --- |
-| 8 | a serial number | A handler's jobs with the same time are found in the order of their names. |
+| 8 | a serial number | Jobs with the same due time sort by name, and so in the order of their `enqueue` calls. |
 | 18 | random | The name is unique, and cannot be guessed. |
 | 6 | a checksum | A user's own name, such as `receipt:` with an order's UUID, does not pass for a generated one. |
 
 In release 1.1, all 32 digits were random, so those names have no checksum. Users must still be able to delete such jobs
 as enqueued ones, for example to free a full store. There are therefore two tests:
 
-- `split` accepts a prefix, a colon and any 32 digits, which is enough for display. But if the digits look like a UUID,
-  the name is probably a user's own, so `split` then requires the checksum.
-- A deletion asks `was_enqueued`, which also requires the checksum unless an earlier release has written the job.
+- `split` is the loose test, for display. It requires the checksum only if the digits look like a UUID, because such a
+  name is probably a user's own.
+- `was_enqueued` is the strict test, for deletions. It requires the checksum unless release 1.1 or older stored the job.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def was_enqueued(state: JobState) -> bool:
     if parts is None or facts.handler is None or facts.version is None:
         return False
     prefix, _ = parts
-    predates_checksums = len(facts.version) > VERSION_LENGTH
+    predates_checksums = len(facts.version) > VERSION_LENGTH  # Releases up to 1.1 gave jobs a longer random version.
     return prefix == facts.handler[:_MAX_PREFIX_LENGTH] and (predates_checksums or has_checksum(state.job))
 
 

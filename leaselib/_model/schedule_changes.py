@@ -1,7 +1,7 @@
 """Notice that a new schedule leaves a day, week or month without its slot, or gives it two.
 
 A new schedule applies from the moment of the change, as in cron. Moving a daily report from 14:00 to 10:00 at noon
-therefore drops that day's report, and no slot is lost, because none was ever due. These functions only describe that.
+therefore drops that day's report. No slot is listed as lost, because none was ever due, so these functions warn of it.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ def describe_uneven_period(state: JobState, old_text: str | None, new_text: str 
             pause = suggest_command("pause", state.job, until=format_iso(from_ms(next_ms + _PAUSE_MARGIN_MS)))
             return f"The new schedule gives {period.describe(unit)} a second run. {slots} To skip that, use {pause}."
 
-    # The old schedule's next slot is dropped, and the new schedule's latest one was never due.
+    # Look for a period without a run. After a move from 14:00 to 10:00 at noon, `dropped_ms` is 14:00, which no longer
+    # applies. `passed_ms` is 10:00, which had passed before the change.
     dropped_ms, passed_ms = old.next_ms(now_ms), new.latest_ms(now_ms)
     if dropped_ms is None or passed_ms is None:
         return None

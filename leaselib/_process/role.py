@@ -30,8 +30,9 @@ from leaselib.errors import ConfigurationError
 START_DELAY_S = 1.0
 """How long a scheduler waits before starting when the role of its process is not yet known."""
 
-# Functions to look for on a stack, as (module, function). Under those of `_AUTOMATIC_STARTS`, a `start()` is part of a
-# framework's setup, such as Django's `AppConfig.ready()`, which happens in every process that loads the application.
+# Functions to look for on a stack, as (module, function).
+# If one of `_AUTOMATIC_STARTS` is on the stack, `start()` was called by a framework's setup, such as Django's
+# `AppConfig.ready()`. That happens in every process that loads the application.
 _AUTOMATIC_STARTS = {*PROJECT_LOADERS, ("leaselib.integrations.flask", "init_app")}
 _HANDLER_CALL = ("leaselib._runtime.executor", "call_handler")
 
@@ -87,7 +88,7 @@ def start_delay_s() -> float:
     if is_loading_process_target():  # This child may turn out to be a pool worker, or a handler's child.
         return START_DELAY_S
     # Wait if the script may still start a debug reloader, whose parent process must run no jobs. But start at once in a
-    # process that exists for one task, such as a pool worker, because the launcher cancels a delayed start there.
+    # process that exists for one task, such as a pool worker, because a delayed start is cancelled in such a process.
     if may_start_reloader() and not is_task_process():
         return START_DELAY_S
     return 0
@@ -177,7 +178,7 @@ def mark_spawned_children() -> None:
 class _HandlerMark:
     """A setting that is unpickled in a child as a bool: whether a handler started that child.
 
-    `Process.start()` pickles the settings in the calling thread, so `__reduce__` can ask whether that is a handler's.
+    `Process.start()` pickles the settings in the calling thread, so `__reduce__` can test whether a handler is calling.
     """
 
     def __reduce__(self) -> tuple[type[bool], tuple[bool]]:

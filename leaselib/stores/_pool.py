@@ -50,8 +50,8 @@ class _Call:
     def can_share(self) -> bool:
         """Return whether this call may be a passenger, or take passengers along.
 
-        The call must only read, because a passenger's requests may be sent twice. Its deadline must not be patient
-        (see `Deadline`), because only the replies that its own thread receives extend such a deadline.
+        The call must only read, because a passenger's requests may be sent twice. Its deadline must not be *patient*.
+        Each reply from the store extends a patient deadline, but a reply that another thread receives would not.
         """
         return not self.deadline.is_patient and all(map(is_read, self.requests))
 
@@ -189,7 +189,7 @@ class ConnectionPool:
         except BaseException:
             connection.close()  # An interrupted connection may still have a response pending.
             raise
-        # Use the connection that worked last for the next call, even if it has broken since and must reconnect. The
+        # The next call gets the connection that worked most recently, even if it has broken and must reconnect. The
         # other idle connections may have failed to connect, and the server may still refuse additional ones. After a
         # failover, they may still lead to the old server, so trying each in turn would fail one call per connection.
         if responses and not isinstance(responses[0], StoreError):

@@ -1,5 +1,7 @@
 """Read one handler's `due` index, and load about as many jobs as this instance can start soon.
 
+The instance polls that index every second by default, and a *round* lasts from one poll to the next.
+
 A backlog can be too large for memory, so a scan has a *budget*: how many due jobs may wait for a thread. Suppose that
 10,000 jobs are due, and the budget is 80. The scan loads the oldest 80, and stops with `has_more`. Once at most 40 are
 waiting, the next scan begins without waiting for the poll. The waiting jobs use up part of its budget, and the rest is
@@ -25,7 +27,7 @@ MIN_WAITING_PER_WORKER = 8
 MAX_EARLY_JOBS = 5_000
 """No jobs are loaded ahead of their time while this many are loaded."""
 RESCAN_INTERVAL_MS = 5_000
-"""How often the jobs that cannot start are looked at again. In between, a scan begins after them."""
+"""How often a scan begins at the start of the index. Other scans skip the first pages if no job in them can start."""
 
 
 class Cursor(NamedTuple):
@@ -42,7 +44,7 @@ class Cursor(NamedTuple):
 
 
 class DueScan:
-    """Keeps the oldest due jobs loaded. One page is outstanding at a time.
+    """Keeps the oldest due jobs loaded. It reads the index in pages, one request at a time.
 
     The waiting jobs are not subtracted from the budget in advance, but one by one as the scan reaches them in the
     index. Otherwise, waiting jobs with later slots could fill the budget and keep older jobs from being loaded.
@@ -58,7 +60,7 @@ class DueScan:
         self._in_progress = False
         self._start = Cursor()
         self._rescan_due_ms = 0
-        # The entries that were loaded in this round. They are not loaded again, even if nothing came of it.
+        # The entries that were loaded in this round. Each is loaded only once per round, even if it got no claim.
         self._loaded: set[IndexedJob] = set()
         self._loaded_in_last_round = 0
         # How many jobs will wait for a thread, including those that the last scan is loading. Another scan is of no
@@ -75,7 +77,7 @@ class DueScan:
         self.scan(now_ms)
 
     def needs_more(self, now_ms: int) -> bool:
-        """Return whether to scan again before the next round: jobs have started, and at most half the budget waits."""
+        """Return whether to scan before the next round, as jobs have started and half of the budget is free."""
         waiting = self._waiting(now_ms)
         return 2 * waiting <= self._budget() and waiting < self._expected_waiting
 
@@ -165,7 +167,7 @@ class DueScan:
             claim = job.next_claim
             if claim is None or claim.slot_ms > entry.time_ms:
                 return False  # The entry's slot has no claim.
-            # A claim with a timer has been postponed, as when another run is in its way.
+            # `due_ms` is set if the claim has been postponed, as when another run is in its way.
             return claim.due_ms is not None or claim.keeps_failing
         return False
 

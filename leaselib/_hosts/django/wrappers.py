@@ -1,5 +1,7 @@
 """Find and reinstall the wrappers that packages put on a Django connection object, after `reset` has removed them.
 
+A *reset* runs the object's constructor again, so that the state of one handler call does not reach the next.
+
 A package wraps queries in one of two ways. It appends a function to `connection.execute_wrappers`, or it hides a
 method behind an attribute, as in `connection.cursor = traced_cursor`.
 """

@@ -9,9 +9,6 @@
 - A slot is *missing* if it is open, or in a range, or both, as a lost slot is once its rerun has failed.
 - A *try* is a scheduled run of a one-off: the one at its own time, or a later one that `ctx.retry_later()` asked for.
   Each try has its own slot, but all of them do the same work. A rerun is not a try.
-
-If the caller of `rerun` names no slot, it gets `latest_slot_ms`, or else `last_error_slot_ms`. If it names a try,
-`last_try_ms` gives the slot to rerun. A repair begins after `slot_of_last_failed_rerun_ms`, and wraps around.
 """
 
 from __future__ import annotations
@@ -121,12 +118,12 @@ class Review(NamedTuple):
         return slot_ms in work or (not work.open_slots and slot_ms == self.last_error_slot_ms())
 
     def latest_slot_ms(self, now_ms: int) -> int | None:
-        """Return the latest slot that failed or was lost, and was not cancelled."""
+        """Return the latest missing slot that was not cancelled. `rerun` uses it if its caller names no slot."""
         slots = {*self.open_slots(now_ms), *ranges.removable_ends(self.state)}
         return max(slots - self.cancelled_slots(), default=None)
 
     def last_error_slot_ms(self) -> int | None:
-        """Return the last failure's slot if the job `counts_as_failed`. A caller who names only the job may rerun it.
+        """Return the last failure's slot if the job counts as failed. `rerun` uses it if `latest_slot_ms` finds none.
 
         For a one-off, return the slot only if that failure was a cancellation, which `latest_slot_ms` omits.
         """
@@ -138,7 +135,10 @@ class Review(NamedTuple):
         return self.failures[-1].original_ms
 
     def slot_of_last_failed_rerun_ms(self) -> int:
-        """Return the slot whose rerun failed last, or `MIN_TIME_MS` if none did. Cancelled reruns do not count."""
+        """Return the slot whose rerun failed last, or `MIN_TIME_MS` if none did. Cancelled reruns do not count.
+
+        A repair begins after this slot and wraps around, so that slots which keep failing do not block the others.
+        """
         for run in reversed(self.failures):
             if run.rerun_of_ms is not None and not run.was_cancelled:
                 return run.rerun_of_ms
@@ -148,8 +148,10 @@ class Review(NamedTuple):
         """Return whether a job may have failed slots that its record no longer keeps.
 
         That is possible if some of the runs in `failures` have been deleted, or if that list is full. A full list may
-        have dropped slots, because release 0.7 did not move old failures to the ranges, and later releases do so only
-        for jobs whose slots each need a call. Return False for a job that one run repairs, as it needs no older slots.
+        have dropped slots: old failures move to the ranges only if each slot of the job needs its own call, and release
+        0.7 did not move them at all.
+
+        Return False if one run repairs the whole job, because the older slots then do not matter.
         """
         kept_count = len(self.state.facts.failure_slots)
         is_incomplete = kept_count == rules.MAX_KEPT_FAILURES or len(self.failures) < kept_count

@@ -33,8 +33,8 @@ class Findings(NamedTuple):
         affected_jobs: The jobs that still have the problem.
         needs_rerun: Whether a repair would rerun work of one of the alert's jobs.
         hung_instances: The instances on which a call of one of the alert's jobs is hung.
-        other_failure: A failed run for the alert to describe in place of its own. An alert has the details of only its
-            latest job. If that job has recovered or is trying again, this can be another affected job's last failure.
+        other_failure: A failed run of another affected job, if the alert should describe that run. An alert normally
+            describes the failure of its latest job, but that job may have recovered or may be trying again.
     """
 
     affected_jobs: tuple[str, ...]

@@ -25,7 +25,7 @@ class QueuedPing(NamedTuple):
 
     @property
     def log_name(self) -> str:
-        """The job or handler that log messages about this ping name.
+        """The name of the ping's job or handler, for log messages.
 
         Each problem is logged once per name. A handler can have any number of jobs, so they share the handler's name.
         """
@@ -97,10 +97,10 @@ class PingQueue:
         self._size += 1
 
     def drop_outdated(self, name: str) -> int:
-        """Drop the ended runs of a rate-limited check, except the latest one and the latest failure.
+        """Drop the pings of ended runs, because the service is rate-limiting this check. Return their number.
 
-        The result of a run whose start was delivered is also kept, or the service would consider it hung. Return the
-        number of dropped pings.
+        Keep the pings of the run that ended last, and of the run that failed last. Also keep the result of a run whose
+        start was delivered, or the service would consider that run hung.
         """
         check = self._checks[name]
         outdated_runs = _outdated_runs(check.pings)

@@ -23,8 +23,11 @@ from leaselib.errors import StoreError
 
 BATCH_SIZE = 100
 UNBATCHED_JOBS = 10
-"""A commit's first jobs are written one by one. If such a write fails, no job after the one in `StoreError.job` has
-been sent. Release 1.1 wrote all jobs that way, and programs written for it rely on this to know what to repeat."""
+"""How many of a commit's jobs are written one by one, before batches begin.
+
+If such a write fails, `StoreError.job` names its job, and no later job has been sent. Programs written for release 1.1,
+which wrote all jobs that way, rely on this to know what to repeat.
+"""
 _RETRY_INTERVAL_MS = 100
 
 _log = get_logger("leaselib.scheduler")
@@ -41,7 +44,8 @@ class CommittedJob(NamedTuple):
 class _Progress:
     """How far the writing of a committed transaction's jobs has got.
 
-    The application's own `on_commit` callbacks can lie between the jobs. Each unbroken sequence is written separately.
+    The application can register its own `on_commit` callbacks between its calls of `enqueue`. Those callbacks split the
+    jobs into sequences, and each sequence is written separately.
 
     Attributes:
         jobs: The jobs of this sequence.
@@ -99,7 +103,7 @@ def write_after_commit(
         while batch := progress.next_batch():
             _write_with_retries(store, [job.put for job in batch], timeout)
             progress.stored += len(batch)
-            # Waking makes the instance load that job ahead of the others, so do it only for the oldest, to keep order.
+            # Wake the instance only for the batch's oldest job. It loads that job first, so a later one could overtake.
             batch[0].wake_instance()
     except StoreError as error:
         raise _with_advice(error, jobs[progress.stored].put, progress.describe_rest()) from error

@@ -57,7 +57,7 @@ def run(args: argparse.Namespace) -> ExitCode:
     with open_existing_store(args) as store:
         settings = store.diagnose(timeout=args.timeout)  # Read these first: they may explain why writes fail.
         findings = [*_test_store(store, args.timeout), check_time_zones(), *settings]
-        # `diagnose` checks the indexes for only some jobs. Check them thoroughly, unless it has already reported them.
+        # `diagnose` checks the index entries of only some jobs. If it has found no problem there, check all jobs.
         if not any(finding.what == "indexes" for finding in findings):
             findings += store._check_indexes(args.timeout)
         if not any(finding.level == ERROR and finding.what in _NEEDED_FOR_TRIAL for finding in findings):

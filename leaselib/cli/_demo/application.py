@@ -48,8 +48,8 @@ def run_instance(folder: str, report_due_ms: str, runner: str) -> None:
 
     scheduler.start()  # Also installs the SIGTERM handler that hands runs over.
     log("up")
-    # Standard input is a pipe from the demo process, so the read ends if that process dies. The instances must then
-    # delete its folder. On Windows, the demo also closes the pipe to request a hand-over.
+    # Standard input is a pipe from the demo process, so the read ends if that process dies. It then cannot delete the
+    # temporary folder, so the instances do. On Windows, the demo also closes the pipe to request a hand-over.
     sys.stdin.read()
     scheduler.stop()
     shutil.rmtree(folder, ignore_errors=True)

@@ -27,7 +27,7 @@ DEFAULT_FORMER_INSTANCES = 20
 _OMITTED_JOB_FIELDS = (
     # The JSON has these values under other keys.
     *("name", "progress", "blocked_on"),
-    # The JSON needs only the facts that the text of `status` shows, and that text does not show these fields.
+    # The text output of `status` does not show these fields, so the JSON does not need them either.
     *("steered_ms", "defined_at", "failures", "removed", "expires", "lost_at", "waiting_one_off"),
 )
 """The fields of `JobView` that get no key."""

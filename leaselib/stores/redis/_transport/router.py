@@ -1,4 +1,8 @@
-"""Deliver commands to their nodes, with one pipeline per node, and follow cluster redirects."""
+"""Deliver commands to their nodes, with one pipeline per node, and follow cluster redirects.
+
+A cluster groups its keys into *hash slots*, and the *slot map* gives the node of each. While a hash slot *migrates*,
+its keys move one by one from the *source* node to the *importing* node.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from leaselib.stores.redis._transport.topology import Node, Topology, announced_
 MAX_SENDS = 5
 """How many times a command is sent at most. It is resent only if the server replied that it did not execute it."""
 MIGRATION_WAIT_S = 3.0
-"""How long commands are retried while their hash slot is migrating, but at most half of their time."""
+"""How long commands are retried while their hash slot is migrating. Retries use at most half of the remaining time."""
 SHARED_MIGRATION_WAIT_S = 0.2
 """The shorter limit if only some commands of a `send` need a retry. The results of the others must wait meanwhile."""
 _FIRST_RETRY_DELAY_S = 0.005
