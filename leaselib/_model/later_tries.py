@@ -7,7 +7,8 @@ Suppose that a one-off for 09:00 fails, and its next try is due at 09:05. The jo
 repeating the application's own `put_job` changes nothing. Like every run of a stored job, the run of 09:05 keeps a copy
 of the definition. From that copy, `one_off_time_ms` can tell that the run does the work of 09:00.
 
-Storing the try and ending the run are two requests, and the store checks no token for the first one. So:
+Storing the try and ending the run are two requests. For the first one, the store does not check that the attempt still
+holds its run. Three rules make that safe:
 
 - Each update here replaces the job's version, and expects the old one. A delayed copy of an earlier update is refused.
 - The next try cannot start before the run has ended, because a one-off waits for every unfinished run.
@@ -119,8 +120,8 @@ def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
         return False
     schedule = schedule_of(state)
     has_same_time = state.facts.is_stored and isinstance(schedule, At) and schedule.slot_ms == defined.slot_ms
-    # The due slot can be this run's own: if the job is deleted during the run and put again, release 1.0 makes the slot
-    # due anew, as later releases do not. That slot cannot start a second run, so it does not prevent a try.
+    # Allow a try if the due slot is this run's own, because that slot cannot start a second run. Release 1.0 makes the
+    # slot due anew if the job is deleted during the run and put again. Later releases do not.
     return has_same_time and state.facts.due_ms in (None, run.slot_ms)
 
 

@@ -38,8 +38,8 @@ from leaselib._monitoring.views import JobView
 from leaselib._util import clock
 
 FLAGS_READ_BY_COUNTING: tuple[JobFilter, ...] = ("hung", "blocked", "overdue", "lost", "running")
-"""The flags that are sampled anew in each survey. That costs little, because `JobListing.counts` usually has to read
-these jobs anyway, and the listing remembers them."""
+"""Each survey reads the jobs with these flags anew. That costs little, because the `JobListing` has usually read them
+already in order to count them, and remembers them."""
 MAX_FLAGGED_JOBS = 100
 """In a large store, how many jobs of one handler with one flag are read."""
 ROSTER_TTL_MS = 5_000
@@ -85,7 +85,7 @@ class Surveyor:
     """Takes surveys of one store. Threads can share it, because each cache replaces its content whole.
 
     A job's view is cached until the job's flags or the `_FleetState` change. The `RollingCache` also rereads a few jobs
-    in each survey, beginning with the *watched* jobs, which the previous survey has chosen.
+    in each survey. It begins with the *watched* jobs: those that are on the screen, or are likely to change soon.
     """
 
     def __init__(self) -> None:
@@ -183,5 +183,5 @@ def _fleet_state(listing: JobListing) -> _FleetState:
 
 
 def _exists(job: JobView) -> bool:
-    """Return False for a job that has been deleted since it was listed. Any name gets a view, but that one is empty."""
+    """Return False for a job that has been deleted since it was listed. `read_views` gives such a job an empty view."""
     return bool(job.versions or job.last or job.error or job.paused or job.lost)

@@ -1,9 +1,9 @@
 """Warn at exit if the main script has registered jobs and forgotten to start their scheduler.
 
 Many programs leave a scheduler unstarted on purpose: they manage jobs, test them, or start only in one of their roles.
-What they did in this process does not reveal that, but their source does. So the warning is given only if the script's
-source creates the scheduler and does nothing else with it. Shells, `python -c` and imported modules have no such
-source.
+One run of such a program can look like a forgotten start, so this module reads the main script's source. It warns only
+if that source creates the scheduler, and uses it for nothing but registering jobs and listeners. Shells, `python -c`
+and schedulers from imported modules get no warning.
 """
 
 from __future__ import annotations

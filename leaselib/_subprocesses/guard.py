@@ -1,7 +1,8 @@
 """The guard process: starts one command, relays its output, and kills it when the instance's orders say so.
 
-The package's docstring explains orders and reports, and `posix` explains detached processes. A command's *first
-process* is the one that the guard starts.
+An *order* from the instance says when to end the command, and a *report* is any message that the guard sends back.
+A command's *first process* is the one that the guard starts. A process is *detached* if it has left the command's
+session, as a daemon does.
 
 The main thread never reads or writes a pipe while the command runs, so a frozen instance cannot block it. The guard
 runs without site-packages and without `leaselib/__init__.py`. Keep its imports few: every command waits for them.
@@ -34,7 +35,7 @@ EXIT_POLL_INTERVAL_MS = 20
 LEFTOVER_GRACE_MS = 1_000
 """How long other processes may run after the first has exited, for example to flush a log."""
 STOP_ORDER_WAIT_MS = 1_000
-"""How long the instance may take to react to a stop signal that reached the guard too."""
+"""How long to wait for an order with `stopping`, if the command exits after the guard has received a stop signal."""
 SURVIVOR_WAIT_MS = 10_000
 """How long to wait for killed processes other than the first. They may belong to another user."""
 DRAIN_ROUNDS = 50
@@ -57,7 +58,7 @@ class Guard:
         self._got_stop_signal = False
 
     def handle_signals(self) -> None:
-        """Leave it to the instance to stop the command if a service manager signals every process."""
+        """Survive stop signals, which a service manager may send to every process. The instance stops the command."""
         if sys.platform != "win32":
             # Unlike SIG_IGN, a handler is not inherited by the command.
             for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR2):

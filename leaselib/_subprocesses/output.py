@@ -60,7 +60,8 @@ class OutputLog:
     def log(self, line: str) -> None:
         """Log one line, unless it is empty.
 
-        The run's `log_tail` collects what is logged. If the logger's level is too high, add the line to it directly.
+        The run's `log_tail` normally gets the line from the logger. If the logger's level would discard the line, add
+        it to `log_tail` directly.
         """
         line = _printable(line)
         for start in range(0, len(line), MAX_LINE_LENGTH):

@@ -62,7 +62,8 @@ def _looks_like_interval(text: str) -> bool:
     try:
         parse_duration(text)
     except ParseError as error:
-        # A specific cause, such as an unknown unit, is more useful than a complaint about the number of cron fields.
-        # An error without a message has no such cause. Oversized text, or more than two words, is treated as cron text.
+        # If the error has a message, such as about an unknown unit, treat the text as an interval. The operator then
+        # sees that message, instead of a complaint about the number of cron fields. But leave oversized text, or more
+        # than two words, to the cron parser.
         return bool(str(error)) and len(text) <= MAX_TEXT_LENGTH and len(text.split()) <= 2
     return True

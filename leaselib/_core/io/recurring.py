@@ -18,7 +18,7 @@ T = TypeVar("T")
 MAX_SLACK_MS = 4_000
 """How early a round may start in order to share a round trip with another periodic request.
 
-By default, the poll for operator actions is sent more often than this, so there is a round trip to share.
+By default, an instance polls for operator actions more often than this, so such a round trip normally comes in time.
 """
 
 
@@ -47,14 +47,14 @@ class RecurringRequest(PendingRequest[T]):
         return min(delay_ms // 3, MAX_SLACK_MS)
 
     def job_added(self, job: LoadedJob) -> None:
-        """Shorten the timeout, so that this request cannot delay the job's claims and outcomes for too long."""
+        """Limit the timeout to that of the job's claims and outcomes, which may have to wait behind this request."""
         if self.timeout_ms is None or job.options.call_timeout_ms < self.timeout_ms:
             self.timeout_ms = job.options.call_timeout_ms
 
     def bring_forward(self, delay_ms: int = 0) -> None:
         """Start the next round after at most `delay_ms`.
 
-        The delay begins at the next `tick` at which no round is in progress. Until then, another call replaces it.
+        The delay counts from the next `tick` between rounds. If this is called again before that, the new delay wins.
         """
         self._wanted_within_ms = delay_ms
 
@@ -80,7 +80,7 @@ class RecurringRequest(PendingRequest[T]):
         """Start a round if one is almost due, because another periodic request is about to be sent."""
         if self.may_start_early and not self.in_progress and is_due(self._almost_due_ms, now_ms):
             self.bring_forward()
-        self.tick(now_ms)  # A request that has just joined may also have brought this one forward.
+        self.tick(now_ms)  # Tick in any case, because another request may just have called `bring_forward`.
 
     def start_round(self, late_ms: int, now_ms: int) -> None:
         """Queue the request. `late_ms` is the time since it became due."""

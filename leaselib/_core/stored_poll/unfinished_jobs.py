@@ -1,4 +1,8 @@
-"""Loads the stored jobs whose runs this instance may have to take over."""
+"""Loads the stored jobs whose runs this instance may have to take over.
+
+An instance keeps a stored job in memory only while the job has work. To *load* it is to read its record and runs from
+the store. The *poll* for stored jobs queries the store periodically, and each repetition is a *round*.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,8 @@ PAGE_SIZE = 500
 class RunningJobs:
     """Loads each running job once, to learn its heartbeat interval.
 
-    A takeover must start within two heartbeats of the lease's end, so a short heartbeat makes the poll more frequent.
+    If that interval is shorter than the poll's, the poll adopts it. Otherwise a takeover could not start within two
+    heartbeats of the lease's end.
     """
 
     def __init__(self, instance: InstanceState) -> None:
@@ -54,9 +59,9 @@ class AbandonedJobs:
         self._turn_page(page)
 
     def load_if_still_dead(self, page: FoundJobs, renewal_ms: int, now_ms: int) -> None:
-        """Load only the jobs that an earlier round has found too, once their runners have had `renewal_ms` to renew.
+        """Give the runners of a page's jobs `renewal_ms` to renew. In a later round, load the jobs that are still dead.
 
-        This replaces `load` after a delayed round, because whatever delayed it may also have delayed the heartbeats.
+        Call this instead of `load` after a delayed round, because the same cause may have delayed the heartbeats.
         """
         names = {name for _, name in page.jobs}
         still_dead = self._suspects & names
@@ -83,7 +88,7 @@ class AbandonedJobs:
             job = self._instance.find_job(name)
             if job is not None:
                 if job.stays_loaded:
-                    continue  # The expired-lease scan covers jobs in code.
+                    continue  # It is a job in code. `claims.expired_scan` finds the dead runs of those.
                 if any(claim.due_ms is None for claim in job.takeovers.values()):
                     continue  # A takeover is already waiting for a thread, or in flight.
             self._instance.poll_shard.load_job(name)

@@ -77,7 +77,10 @@ def _listed_failures(state: JobState, runs: Mapping[int, RunRecord]) -> list[_Fa
 
 
 def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list[_Failure]:
-    """Omit the failed reruns of slots that are listed anyway. They could push other slots off the bounded list."""
+    """Omit a failed rerun if an earlier failure, or a stored range of missing slots, already lists its slot.
+
+    The list of failures has a size limit, so repeated reruns of one slot could otherwise push other slots off it.
+    """
     newest_rerun_ms = max((failure.run_ms for failure in failures if failure.is_rerun), default=None)
     last_try_of = {failure.original_ms: failure for failure in failures}
     kept = []

@@ -32,7 +32,7 @@ def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
     In two cases, also read the latest `searched_runs` of the history, because only the history shows a success:
 
     - The job has failures and has had a manual run. Another run, older or newer than a failure, may have done its work.
-    - The function may lack `ctx`, so that its last success may have done the missing work.
+    - The function may lack `ctx`. All its calls then do the same work, so a success makes up for earlier slots.
     """
     run_slots = {run_ms for run_ms, _ in successes.ended_reruns(state)}
     run_slots.update(state.facts.failure_slots)
@@ -54,7 +54,7 @@ def _may_have_succeeded_since(state: JobState) -> bool:
     if newest is None or newest.status == "success":
         return False  # There is no earlier run, or the state shows the last success.
     if newest.slot_ms in facts.failure_slots:
-        return False  # Work has gone missing since any earlier success.
+        return False  # The newest run has failed, and no earlier success makes up for that.
     if not facts.failure_slots and not facts.missing_ranges:
         return False
     may_lack_ctx = facts.ignores_slot or facts.is_stored  # Only the instances know the function of a stored job.
@@ -69,8 +69,8 @@ def review(state: JobState, responses: Iterable[RunsResponse], custom: Schedule 
     failures = [runs.by_slot[slot_ms] for slot_ms in kept_failure_slots(after) if slot_ms in runs.by_slot]
     open_failures = find_open_failures(after, failures, runs.last_success)
 
-    # For a function without `ctx`, find the time before which all work is done. Begin with the time in the record. It
-    # stands for a success that the history lacks, because the store had already ended that run as unsuccessful.
+    # For a function without `ctx`, find the time before which all work is done. Include the time in the record, because
+    # the history can lack a success. For example, a call may return after the store has ended its run as unsuccessful.
     done_ms = state.facts.done_until_ms or rules.MIN_TIME_MS
     for success in runs.successes:
         done_ms = max(done_ms, done_until_ms(success))

@@ -1,6 +1,7 @@
-"""The slots that a job is missing, as one set. Add a question about them here, so that no caller combines lists.
+"""The slots that a job is missing, as one set.
 
-A slot can be in several stored places, so never combine the lists of `JobFacts` yourself. To ask a new question:
+A job's record lists missing slots in several places, and one slot can be in more than one. So never combine the lists
+of `JobFacts` yourself. To ask a new question about missing slots:
 
 1. Add a property to `MissingWork`, which has each slot once. If the answer needs the failed runs, for example their
    errors or cancellations, add a method to `Review` in `review.py` instead.

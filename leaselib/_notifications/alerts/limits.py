@@ -55,8 +55,8 @@ def has_been_reported(key: str, alert: Alert, sent_times: SentTimes) -> bool:
         return len(times) == len(alert.losses)
     if sent_ms is not None and alert.since_ms < sent_ms:
         return True
-    # An alert may have been sent in the very millisecond of `since_ms`, or under another key, as a deploy can change
-    # the key. Such an alert has reported this problem only if it included all of these losses.
+    # The test above misses an alert that was sent in the very millisecond of `since_ms`. It also misses one that had
+    # another key, before a deploy. Such an alert has reported this problem only if it included all of these losses.
     return len(times) == len(alert.losses) and alert.since_ms <= min(times.values())
 
 

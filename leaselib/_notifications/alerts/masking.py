@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 BEFORE_REDIS_LOGIN = r"(?i:(?:redis|valkey)s?(?:\+\w+)?://|unix://(?!/))(?=[^\s:]+@)"
-"""The start of a URL whose login has no colon. redis-cli reads such a login as a password."""
+"""The start of a URL such as `redis://secret@host`. redis-cli reads a login without a colon as a password."""
 SECRET_PARAMETER_NAME = r"[\w-]*(?:key|secret|sig|signature|token)"  # noqa: S105
 """The name of a query parameter that holds a credential other than a password."""
 _UP_TO_LAST_AT_SIGN = r"""(?P<secret>(?:(?!["'][,}\]]|://)\S)+)(?=@)"""
@@ -26,9 +26,9 @@ def mask_secrets(text: str) -> str:
     """Replace everything that any of the patterns finds with `***`."""
     spans: list[tuple[int, int]] = []
     for pattern in (_URL_PASSWORD, _SECRET_QUERY_PARAMETER, _PASSWORD_ASSIGNMENT, _REDIS_LOGIN):
-        # Search both the original text, and a copy in which the previous patterns' secrets are blanked out.
-        # Blanking can erase the name that this pattern needs, such as `password=`, so the original is searched.
-        # A previous secret can contain an `&` or a quote that ends this match too early, so the copy is searched.
+        # Search a copy in which the secrets found so far are blanked out, because an `&` or a quote inside one of them
+        # could end this pattern's match too early.
+        # Search the original too, because blanking can erase a name that this pattern needs, such as `password=`.
         is_hidden = _hidden_positions(text, spans)
         blanked = "".join("*" if hidden else character for character, hidden in zip(text, is_hidden, strict=True))
         spans += [match.span("secret") for match in (*_find(pattern, text), *_find(pattern, blanked))]

@@ -1,4 +1,7 @@
-"""What comes before any manual run: an instance must have the job, and no other run may be in the way."""
+"""Prepare for a manual run: an instance must have the job, and no other run may be in the way.
+
+A dead run is in the way too. So the caller first asks an instance to take that run over, or *continue* it, and waits.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ class StartingAction(Action):
     def _continue_dead_runs(self, state: JobState, rerun_of_ms: int | None, wait: CallerWait) -> Run | None:
         """Have an instance continue or end the job's dead runs, and wait for the end of one that is in the way.
 
-        Return a continued run that does the requested work itself, because a further run would repeat that work.
+        If a continued run does the requested work itself, return it. A further run would repeat that work.
         """
         dead_runs = dead_runs_of(state, self._now_ms())
         if not dead_runs:
@@ -112,7 +115,8 @@ class StartingAction(Action):
         fleet = Fleet(self._store.instances(timeout=self._timeout))
         state = self._read(job)
         instances = [instance for instance in fleet.with_job(state.metadata) if instance.alive]
-        is_local = self._store._local_jobs.can_run(job, state.facts.handler)  # It may not be registered yet.
+        # Also ask the schedulers of this process, because the store may not show their jobs yet.
+        is_local = self._store._local_jobs.can_run(job, state.facts.handler)
         return (state, instances) if instances or is_local else None
 
     def _allows_overlap(self, state: JobState) -> bool:

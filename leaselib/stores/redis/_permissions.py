@@ -17,7 +17,7 @@ from leaselib.stores.redis._errors import is_refusal, is_unsupported
 from leaselib.stores.redis._keys import EPOCH, INDEX_NAMES, Keyspace
 from leaselib.stores.redis._transport.node import NodeConnection
 
-_HAVE_FALLBACKS = {"zlexcount", "zcount", "scard", "srem"}
+_HAVE_FALLBACKS = {"zlexcount", "zcount", "scard", "srem"}  # The scripts also work without these commands.
 # SADD fails harmlessly on a key of another type, so it is tried on the namespace's `epoch`, which is a string.
 # If that key is missing, SADD is not tried, and counts as permitted.
 _TRY_SADD = "if redis.call('GET', KEYS[1]) then redis.call('SADD', KEYS[1], '') end"
@@ -53,8 +53,8 @@ def check_permissions(config: RedisConfig, connection: NodeConnection, deadline:
     if not {"eval", "get"}.isdisjoint(denied) and "sadd" in denied:
         denied.remove("sadd")  # The probe of SADD uses EVAL and GET, so its refusal proves nothing.
     _job_set, *index_keys = keyspace.index_keys()
-    # Look for a stored job in the index `due`, which has no other jobs. Do not use ZRANGEBYLEX, because it may be the
-    # denied command. All scores in `due` are 0.
+    # Find out whether there are stored jobs. The index `due` lists only such jobs, and all its scores are 0. Do not
+    # read it with ZRANGEBYLEX, because that command may be denied.
     due = connection.call("ZRANGEBYSCORE", index_keys[INDEX_NAMES.index("due")], 0, 0, "LIMIT", 0, 1, deadline=deadline)
     return evaluate_permissions(denied, has_stored_jobs=isinstance(due, list) and bool(due))
 

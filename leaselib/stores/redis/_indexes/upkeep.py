@@ -1,8 +1,9 @@
 """Keep the indexes of a sharded store complete, although a script cannot write them together with a job.
 
 A job's *entries* are its times in the indexes, such as the time at which it is due. All indexes are on one *index
-node*, but a job can be on any node, so a client may die between changing a job and storing its entries. Readers
-therefore check the jobs in two sorted sets on the index node, `marks` and `watched`, and repair their entries.
+node*, but a job can be on any node, so a client may die between changing a job and storing its entries. A *reader* is
+a client that searches the indexes (`FindJobs`). As part of each search, it therefore checks jobs from two sorted sets
+on the index node, `marks` and `watched`, and repairs their entries.
 
 A metadata update, purge or deletion takes four steps:
 
@@ -14,8 +15,8 @@ A metadata update, purge or deletion takes four steps:
    expired.
 
 A claim or a finish announces nothing, because `watched` already has the jobs that are due, requested or running. But
-one search checks only some of those jobs. So the changed jobs are marked afterwards, in bulk, for readers to find them
-sooner. Such a mark is removed when the job's entries are next stored.
+each search checks only a part of `watched`. So that readers find the changed jobs sooner, these are marked afterwards,
+in bulk. Such a mark is removed when the job's entries are next stored.
 
 The *stamp* keeps old entries from overwriting newer ones. It is a random value per job, which is replaced whenever the
 job's entries are stored or the job is marked as changed. Suppose that client A has taken step 3, and client B then
@@ -54,7 +55,7 @@ _log = get_logger("leaselib.store")
 
 
 def has_lease_requests(batch: Sequence[AnyRequest]) -> bool:
-    """Return whether a runner or a claimant is waiting for the batch."""
+    """Return whether the batch is *urgent*: it has a claim, a heartbeat, a finish or a release."""
     return any(isinstance(request, _LEASE_REQUESTS) for request in batch)
 
 
@@ -66,8 +67,8 @@ def brief_deadline(deadline: Deadline) -> Deadline:
 class ChangedJobs:
     """The jobs that this process has changed and not marked yet. Safe to use from several threads.
 
-    Listings take the jobs in code from a Redis set, the *job set*. When such a job has started a run, it may be new, so
-    marking the job also adds it to that set.
+    A listing (`ListJobs`) takes the jobs in code from a Redis set, the *job set*. Such a job may not be in the set yet
+    when it starts a run, so marking a started job also adds it to the set.
     """
 
     def __init__(self) -> None:
@@ -88,7 +89,7 @@ class ChangedJobs:
         return self._failure if clock.SYSTEM.boot_ns() < self._retry_after_ns else None
 
     def add(self, job: str, *, is_started: bool = False) -> None:
-        """Remember a changed job. If it has started and may be missing from the job set, skip the delay of marking."""
+        """Remember a changed job. If it has started a run and may be missing from the job set, skip `MARK_DELAY_NS`."""
         with self._lock:
             if not self._jobs:
                 self._mark_after_ns = clock.SYSTEM.boot_ns() + MARK_DELAY_NS
@@ -134,8 +135,8 @@ class IndexUpkeep:
         deadline: Deadline,
     ) -> list[Any]:
         """Return the response to each request."""
-        # A listing should show this process's own changes, and runs in `execute_on_jobs`. So mark the changed jobs
-        # first, unless that would delay a claim or a heartbeat.
+        # Mark the changed jobs before `execute_on_jobs` answers a listing, so that the listing shows this process's own
+        # changes. In an urgent batch, do so only if marking is due anyway, because it delays the batch.
         is_urgent = has_lease_requests(batch)
         if any(isinstance(request, requests.ListJobs) for request in batch):
             self._mark_changed(deadline, force=not is_urgent)

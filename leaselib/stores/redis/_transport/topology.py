@@ -73,7 +73,7 @@ class Topology:
         failures = []
         addresses = self._addresses
         for index, address in enumerate(addresses):
-            # One extra share of the time is reserved for the caller's own command.
+            # Divide the remaining time among the untried addresses, plus one share for the caller's own command.
             share = Deadline(deadline.left() / (len(addresses) - index + 1))
             try:
                 connection = self._connector.connect(address, options, share)
