@@ -24,13 +24,13 @@ _GROUP_STATES = {Status.NEEDS_RERUN: "to rerun", Status.NO_INSTANCE: "without an
 
 @dataclass(frozen=True)
 class Survey:
-    """The jobs that the module `survey` has read for the summary. In a large store, they are only a selection.
+    """The jobs that have been read from the store for the summary. In a large store, they are only a selection.
 
     Attributes:
         jobs: The jobs, in no particular order.
         is_complete: Whether the store has no other jobs.
         backlogs: The number of waiting jobs, for each handler that has too many to read. Only its next few were read.
-        capped_handlers: The handlers that may have more jobs in trouble than were read. The value `None` in this
+        capped_handlers: The handlers that may have more jobs with problems than were read. The value `None` in this
             collection stands for the jobs in code.
         handlers: The handlers that are known, whether or not any of their jobs were read.
         may_hide_missing_work: Whether a job that was not read may have missing work that the summary does not show.
@@ -59,7 +59,7 @@ class Survey:
         holds_backlog = status is Status.NO_INSTANCE or (status is Status.PAUSED and jobs[0].handler_paused)
         if holds_backlog and handler is not None and handler in self.backlogs:
             return self.backlogs[handler]
-        # A job that waits for another try is a waiting job, so the unread ones may include more of them.
+        # Retrying jobs count as waiting, so there may be more of them among the handler's unread waiting jobs.
         may_be_in_backlog = status is Status.RETRYING and handler in self.backlogs
         return JobCount(len(jobs), capped=may_be_in_backlog or handler in self.capped_handlers)
 
@@ -72,7 +72,7 @@ class JobGroup:
         status: Their state.
         size: Their number.
         jobs: Those that were read.
-        cause: The `cause_key` of their last error, if they share one.
+        cause: The key by which their last errors were grouped, or "" if they share no error.
     """
 
     status: Status
@@ -119,8 +119,8 @@ class HandlerRow:
     def status(self) -> Status:
         """The most urgent state of the handler's jobs.
 
-        States less urgent than `RUNNING`, such as `PAUSED` or `RETRYING`, yield to `WAITING` if the handler has waiting
-        jobs and is not paused itself. So a few paused jobs do not make the whole handler look paused.
+        A few paused jobs must not make the whole handler look paused. So if the handler has waiting jobs and is not
+        paused itself, ignore the states that are less urgent than `RUNNING`, such as `PAUSED` and `RETRYING`.
         """
         for group in self.groups:
             others_will_run = self.waiting.value and not any(job.handler_paused for job in group.jobs)
@@ -130,7 +130,7 @@ class HandlerRow:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the handler has no work, and it is unknown whether it has finished jobs, as those were not read."""
+        """Whether the handler has no work. Unlike a finished handler, it may have no jobs: not all jobs were read."""
         return self.status is Status.FINISHED and self.total is None
 
     def describe_size(self) -> str:

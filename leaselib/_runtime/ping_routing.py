@@ -40,16 +40,16 @@ class PingRouter:
             self._put("failed", job, slot_ms, owner, handler)
 
     def _put(self, event: str, job: str, slot_ms: int, owner: LoadedJob | StoredHandler, handler: str | None) -> None:
-        """Queue a ping, and choose the name under which `Pings` logs its problems, once per name.
+        """Queue a ping, and choose the name under which a failure to send it is logged.
 
-        `Pings.put` uses its `handler` argument as that name, or the job's name if the argument is None.
+        `Pings` logs each problem once per name. That name is `handler`, or the job's name if `handler` is None.
         """
         urls = owner.options.ping
         if urls is None:
             return
         recurs = isinstance(owner, LoadedJob) and not isinstance(owner.schedule, At)
         if handler is not None and recurs and urls.names_job:
-            # Log under the job's name. Its URL is its own, and can fail while those of the handler's other jobs work.
+            # Log under the job's name. The job has its own URL, which can fail while the handler's other URLs work.
             handler = None
         elif isinstance(owner, CodeJob) and not recurs:
             handler = owner.function  # Log under the function's name, as a program can add any number of one-offs.

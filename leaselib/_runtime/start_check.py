@@ -58,14 +58,14 @@ class StartCheck:
     def _check(self) -> bool:
         """Log the store's problems, without the lock. Return False if repeating the check could find more."""
         try:
-            with Patience():
+            with Patience():  # Extend the timeout while a slow store keeps answering.
                 for problem in self._store._check_at_start(REQUEST_TIMEOUT_S):
                     if problem.what not in self._reported:
                         self._reported.add(problem.what)
                         _log.warning(
                             "The store has a problem (%s: %s). %s", problem.what, problem.found, problem.advice
                         )
-        except StoreError as error:  # The instance's own requests report an outage.
+        except StoreError as error:  # Log only at INFO, because the instance's other requests report an outage.
             _log.info("Could not finish checking the server at the start: %s", error)
             return not error.transient
         except Exception:  # noqa: BLE001

@@ -56,8 +56,8 @@ class Order(NamedTuple):
         kill_at_ms: When to kill the command, on the boot clock, which all processes share. None means never.
         terminate: Whether to ask the command to exit now.
         stopping: Whether the handler has been told to stop. This does not end the command, but can explain its exit.
-            Suppose that systemd sends SIGTERM to every process, and the command exits. The guard has the signal too,
-            and with this flag it reports the exit as "terminated", so that the run is handed over instead of failed.
+            Suppose that systemd sends SIGTERM to every process, and the command exits. If the guard receives both that
+            signal and this flag, it reports the exit as "terminated". The run is then handed over instead of failed.
     """
 
     kill_at_ms: int | None

@@ -1,4 +1,7 @@
-"""The processes of one command on Windows: a job object, which the system also kills if the guard dies."""
+"""Keep the processes of one command in a Windows job object, so that they can be killed together.
+
+This runs in the *guard*, the helper process that supervises the command. If the guard dies, Windows kills them too.
+"""
 
 from __future__ import annotations
 

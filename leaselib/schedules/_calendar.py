@@ -83,7 +83,7 @@ def _format_value(name: str, value: Any) -> str:
 
 
 def _list_weekdays(step: re.Match[str]) -> str:
-    """Write a range with a step, such as `mon-fri/2`, as a list. Keep the ambiguous `mon-mon/2`, to fail later."""
+    """Write `mon-fri/2` as `mon,wed,fri`. Return the ambiguous `mon-mon/2` unchanged, so that parsing rejects it."""
     first, last = _WEEKDAY_NAMES.index(step[1]), _WEEKDAY_NAMES.index(step[2])
     days = range(first, first + (last - first) % 7 + 1, int(step[3]))
     return step[0] if first == last else ",".join(_WEEKDAY_NAMES[day % 7] for day in days)

@@ -17,7 +17,7 @@ UNLIMITED_WAIT_S = 86_400
 
 
 class VirtualExecutor(Executor):
-    """An executor that fires the test's triggers and never blocks."""
+    """An executor that never blocks, and calls the *triggers* that a test has set, as with `at_check`."""
 
     @property
     def calls_in_process(self) -> bool:

@@ -1,4 +1,4 @@
-"""Reports a handler that woke late, because another one started during its sleep and slept for longer.
+"""Reports a simulated handler that woke late, because another one started during its sleep and slept for longer.
 
 Handlers share the test's thread, so that its database connection and transaction apply to them. The handler that
 started last must therefore return first. A late wakeup rarely matters to a test, so it is usually only a warning.

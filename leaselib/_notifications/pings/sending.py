@@ -3,8 +3,8 @@
 A *ping* is one request, which reports the start or the end of a run. A *check* is what the service tracks with these
 pings, usually one job. A *ping host* is the service's address, and can have many checks.
 
-Each ping host has its own queue and thread, so a slow host delays neither runs nor other hosts. The thread never sleeps
-for one check while another has a ping to send.
+Each ping host has its own queue and thread, so a slow host delays neither runs nor other hosts. While one check waits
+to retry a ping, the thread sends the pings of the other checks.
 
 Ping URLs contain secrets. Log messages name only the host.
 """
@@ -56,7 +56,8 @@ class Pings:
     def put(self, event: str, job: str, urls: PingURLs, slot_ms: int, handler: str | None = None) -> None:
         """Queue the ping for an event, if the job has one, without blocking. The caller holds the engine lock.
 
-        With a handler, each problem is logged once for all of that handler's jobs.
+        If `handler` is given, log messages about the ping name it instead of the job. Each problem is logged once per
+        name, so the handler's jobs share one message.
         """
         for url_event, url in urls.of(job, slot_ms).items():
             sender = self._sender_for(url)
@@ -93,7 +94,7 @@ class Pings:
 
 
 class HostSender(Consumer[QueuedPing]):
-    """Sends the pings for one host. Thread-safe."""
+    """Sends the pings for one host. Thread-safe. The base class's thread calls `_take` and `_consume` in a loop."""
 
     def __init__(self, host: str, settings: NotificationSettings) -> None:
         super().__init__("pings", settings)
@@ -200,7 +201,8 @@ class _Reporter:
 
     def warn_of_shared_check(self, ping: QueuedPing) -> None:
         """Warn if different job names lead to one check, where the pings of one job hide the silence of the other."""
-        # Do not track the jobs that share a `log_name`. They may be one-offs, whose names would fill the memory.
+        # Only URLs that identify a job by its slug can collide, because different names can have the same slug. Do not
+        # track a ping that has a `handler`. Its job may be one of many one-offs, whose names would fill the memory.
         if not ping.templates.uses_slug or ping.handler is not None:
             return
         first_job = self._job_by_check.setdefault(ping.check, ping.job)

@@ -1,4 +1,7 @@
-"""Start the demo's instances, kill one, shut down another, and record what happens."""
+"""Start the demo's instances, kill one, shut down another, and record what happens.
+
+The instances have two jobs. `tick` runs every second. `report` has one long run, whose runners receive the signals.
+"""
 
 from __future__ import annotations
 

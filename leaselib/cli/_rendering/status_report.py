@@ -59,8 +59,10 @@ GROUP_EXPLANATIONS = {
     Status.NO_INSTANCE: Condition.NO_INSTANCE,
     Status.PAUSED: Condition.HANDLER_PAUSED,
 }
-"""The condition that explains each status. A handler's row groups its jobs by status, and explains a whole group with
-the text that this condition has for the group's first job."""
+"""For each status, the key of its explanation in the result of `describe_conditions`.
+
+A handler's row groups its jobs by status. The explanation of a group's first job stands for the whole group.
+"""
 ALWAYS_COUNTED: tuple[JobFilter, ...] = ("failed", "overdue", "running", "paused")
 
 
@@ -99,7 +101,7 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         slots = snapshot.lost_slots.of("slot")
         advice = _format_lost_slots_advice(snapshot.lost_slots_advice)
         fields["lost"] = f"{slots} that nobody ran; see {suggest_command('status --lost')}{advice}"
-    # The user's filter or limit applies to the table, but not to the suggested commands.
+    # If the table is a filtered or limited list, warn that the suggested commands also act on the jobs that it omits.
     if snapshot.survey is None and ("failed" in fields or "lost" in fields):
         fields["note"] = "Unless it names a job, a command above acts on all jobs of all handlers, listed or not."
     if snapshot.paused_handlers:
@@ -222,8 +224,8 @@ def _job_rows(job: JobView, now: datetime, shown_causes: set[str]) -> list[Row]:
     }
     conditions = describe_conditions(job, now)
     if job.overdue_cause is not None:
-        # Show each cause once, because all jobs in a backlog have the same long one. Also omit the cause if another
-        # line already says that no instance has the job.
+        # Show each cause once, because the text is long and many overdue jobs can share it. Also omit the cause if
+        # another line already says that no instance has the job.
         if job.overdue_cause in shown_causes or Condition.NO_INSTANCE in conditions:
             del conditions[Condition.OVERDUE_CAUSE]
         shown_causes.add(job.overdue_cause)

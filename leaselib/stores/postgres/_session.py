@@ -4,8 +4,8 @@ psycopg's `execute` waits indefinitely for a frozen server, and its `connect` ca
 This module therefore drives psycopg's non-blocking libpq interface. It never cancels a query, because PostgreSQL
 reports a cancelled wait for a synchronous standby as a successful commit.
 
-The session calls `note_reply` after each reply. For an instance's own requests, that extends the deadline, so that they
-also succeed on a server that is slow but keeps answering (see `Deadline`).
+After each reply, the session calls `note_reply`. If the request comes from the scheduler itself, that call extends its
+`Deadline` by the time spent waiting. The request thus succeeds on a server that is slow but keeps answering.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ _STANDBY_WAIT_FUNCTION = "SyncRepWaitForLSN"
 # Make the server notice soon that this client is gone. If the client closes the connection during a network outage, the
 # server never receives the TCP reset, and by default keeps the session for two hours. A server that is sending a large
 # response would also keep the batch's locks.
-# The WHERE clause excludes a pooler's shared sessions: a pooler reports a process ID of its own to the client.
+# Do not change a session that a pooler shares between clients. A pooler reports a process ID of its own to the client,
+# so the WHERE clause is false there.
 _DETECT_LOST_CLIENT = (
     "SELECT set_config('tcp_keepalives_idle', '60', false), set_config('tcp_user_timeout', '30s', false) "
     "WHERE pg_backend_pid() = {pid}"

@@ -1,7 +1,10 @@
 """Read, derive and write a job's index entries.
 
-On a sharded store, a job's entries carry a *stamp*, a random value that every write replaces. To rewrite them, call
-`read_entries`, `inspect_jobs` and `store_entries` in that order. The stamp then reveals a write that came in between.
+An *entry* is a job's time in one index, such as the time at which it is due. A sharded store cannot write the entries
+together with the job, so they can be wrong. To correct them, call `read_entries`, `inspect_jobs` and `store_entries`.
+
+On a sharded store, a job's entries carry a *stamp*, a random value that every write of them replaces. A changed stamp
+tells `store_entries` that another client has written since `read_entries`.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from leaselib.stores.redis._codec import Operation
 from leaselib.stores.redis._executor import ScriptExecutor, value_of
 
 Entries = dict[str, Any]
-"""A job's time in each index that contains it, and its `handler` if it is in `due`."""
+"""A job's times by index name. If the job is in the index `due`, the key `handler` also has its handler."""
 
 
 class StoredEntries(NamedTuple):
