@@ -1,6 +1,7 @@
 """Keeps the estimate of the store's clock current, and reacts to clock steps and data loss.
 
-Data loss shows in the store's *epoch*, an ID of its data that changes when the store is emptied or replaced.
+Data loss shows in the store's *epoch*, an ID of its data that changes when the store is emptied or replaced. A *probe*
+is a request that is sent to learn the store's time and epoch, and whether the store is available.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from leaselib.errors import StoreError
 WALL_CLOCK_STEP_MS = 200
 """If the wall clock moves this far against the boot clock, the store's clock may have been set as well."""
 MIN_REWIND_MS = 10_000
-"""A larger step back starts `stored_poll.rewind`. After a smaller one, stored jobs wait for the clock to catch up."""
+"""If the store's clock is set back by more than this, the waiting stored jobs are loaded to correct their due times.
+
+After a smaller step, they wait for the clock to catch up.
+"""
 
 
 class ClockSync:
@@ -35,7 +39,8 @@ class ClockSync:
     def job_added(self, job: LoadedJob) -> None:
         """Shorten the probe interval to half the job's lease, to notice every outage that can expire a lease.
 
-        After an unnoticed outage, this instance's next claim could end the run of a runner that has yet to renew.
+        After such an outage, claims are deferred so that healthy runners can renew their leases. If the outage went
+        unnoticed, this instance's next claim could end one of their runs.
         """
         needed_ms = max(self._shard.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
         self._interval_ms = min(self._interval_ms, needed_ms)

@@ -1,10 +1,14 @@
-"""Hide dropped jobs and delete what is no longer needed. This is the second half of the overdue scan.
+"""Hide dropped jobs and delete what is no longer needed.
+
+This is the second half of the *scan* for overdue jobs, which one elected instance makes about once a minute. A scan
+reads a limited number of jobs, and leaves its `progress` in the store for the next scan.
 
 Housekeeping can only guess that a deploy has dropped a job: its program may merely be stopped. So such a job is at
 first only hidden from lists and alerts. Its definition, due time and runs stay until it has been gone for 30 days. See
 `registry.hiding`.
 
-`_model.registry` defines the terms registration, registrant and group.
+A *registration* is the stored definition of a job in code. Its *registrant* is one instance, or a *group* of instances
+that started with identical jobs.
 """
 
 from __future__ import annotations
@@ -80,7 +84,7 @@ def _clean_up_code_jobs(scan: Scan) -> None:
     finally:
         progress.code = walk.next_start()
         if progress.code == START and not finished:
-            progress.tidied_for = ""  # The pass ended in its first batch, so the next scan must not skip it.
+            progress.tidied_for = ""  # The pass was interrupted in its first batch. Make the next scan begin it again.
 
 
 def _digest_of_circumstances(fleet: Fleet, now_ms: int) -> str:
@@ -110,16 +114,15 @@ def _clean_up_jobs(scan: Scan, names: list[str]) -> None:
 
 
 def _has_lost_all_registrants(job: DefinedJob) -> bool:
-    """Return whether a job's record still has the mark of a defined job, but no registration with a definition.
+    """Return whether a job is still marked as defined, although no registration has a definition for it.
 
-    `job.dropped` is false for such a job until the job has been hidden. It is judged by the instances that have or had
-    the job, and without a registration, none of them is known.
+    `job.dropped` misses this case. It examines the instances that had the job, and finds those through registrations.
     """
     return job.state.facts.is_defined and not job.versions
 
 
 def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[str]:
-    """Return the keys of obsolete registrations. The newest stays, and all do while no instance has the job."""
+    """Return the keys of obsolete registrations. Keep the newest, and keep all while no instance has the job."""
     keys = [key for key in job.state.metadata if key.startswith(REGISTRATION_KEY_PREFIX)]
     if len(keys) == 1 or not job.running_instances:
         return []

@@ -7,9 +7,12 @@ A stored job takes each option from the first of these places that sets it:
 3. Its handler's scheduler. But the scheduler's `max_late` and `catch_up` do not limit how late a one-off may run.
 4. The defaults, which are stored nowhere.
 
-An instance's presence report has the options of 2 and 3 together, for each handler. A job in code has its options in
-its registration. Stored definitions have durations in seconds. Reports and registrations have them in milliseconds,
-under keys ending in `_ms`.
+Two options are called *limits*, because they limit how late a slot may start: `max_late` and, mainly after downtime,
+`catch_up`. `max_late` also caps the *jitter*, the random delay before a claim.
+
+Each instance publishes the options of its handlers in its presence report, merged with those of its scheduler. A job in
+code has its options in its registration. Stored definitions have durations in seconds. Reports and registrations have
+them in milliseconds, under keys ending in `_ms`.
 """
 
 from __future__ import annotations
@@ -26,16 +29,17 @@ DEFAULT_MAX_ATTEMPTS = 3
 DEFAULT_JITTER_MS = 1_000
 LIMIT_OPTIONS = {"max_late", "catch_up"}
 RECURRING_PREFIX = "recurring_"
-"""In a report, this precedes the name of a limit that comes from the scheduler, and so does not limit one-offs."""
+"""In a report, this prefix marks a limit that was set on the scheduler. Only recurring jobs must start within it."""
 
 
 class StoredJobOptions(NamedTuple):
     """The options of a stored job, with durations in seconds.
 
     Attributes:
-        chosen: The options that were set, and that apply to the job. Monitoring shows them.
-        implied: For a one-off, the values that `JobOptions` gets for a `max_late` or `catch_up` that is not in
-            `chosen`. If `chosen` has neither, the job runs however late, but an implied `max_late` caps its jitter.
+        chosen: The options that were set, and that apply to the job. Monitoring shows them. A one-off that has no limit
+            here runs however late it is.
+        implied: For a one-off, fallback values for the limits. The instance that runs the job uses them where `chosen`
+            has no value. They do not stop a one-off that runs however late, but `max_late` still caps its jitter.
     """
 
     chosen: dict[str, Any]
@@ -70,8 +74,8 @@ class HandlerOptions:
         if not is_one_off:
             return StoredJobOptions(scheduler_limits_s | chosen_s, implied={})
         if "max_late" in chosen_s:
-            # The scheduler's or the default catch_up could let the job start after its chosen max_late, so use 0.
-            # A chosen catch_up takes precedence.
+            # Let `catch_up` fall back on 0. With the scheduler's value or the default, the job could start later than
+            # its `max_late` allows.
             return StoredJobOptions(chosen_s, implied={"catch_up": 0})
         return StoredJobOptions(chosen_s, implied=scheduler_limits_s)
 
@@ -120,8 +124,8 @@ def _read(state: JobState, handler: HandlerOptions) -> RecordedOptions:
         newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
         fields = {} if newest is None else newest.fields()
     else:
-        # Pass False even for a one-off, so that `chosen` includes the scheduler's `max_late`. That option does not
-        # limit how late a one-off may run, but it does cap the jitter, which is computed below.
+        # The scheduler's `max_late` caps the jitter even of a one-off, but `for_job` puts it into `chosen` only for a
+        # recurring job. So treat every job as recurring here.
         fields = handler.for_job(stored.options, is_one_off=False).chosen
         for name in ("jitter", "max_late"):
             duration_s = fields.get(name)

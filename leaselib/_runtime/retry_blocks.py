@@ -25,7 +25,7 @@ _log = get_logger("leaselib.engine")
 
 
 class RetryBlocks:
-    """What the `retry_later` blocks of one attempt have seen."""
+    """Collects the exceptions from one attempt's `with ctx.retry_later()` blocks, and decides on a later try."""
 
     def __init__(self, attempt: ActiveAttempt) -> None:
         self.job = attempt.record.job
@@ -55,8 +55,9 @@ class RetryBlocks:
             error = LeaselibError("This try has already failed, on an instance that did not get to report its error")
             self.note(error, policy)
             raise error
-        # The earlier attempt may still be alive, and store a try after this read. That try would repeat the work, so
-        # the flag makes the core withdraw or prevent it before this run ends. Later blocks then need no read.
+        # The earlier attempt may still be alive, and may yet store a try that would repeat the work. With this flag,
+        # the core checks the job again before the run ends, and withdraws or prevents such a try. So later blocks of
+        # this attempt can skip the read above.
         attempt.ending.updates_tries = True
 
     def note(self, error: BaseException, policy: RetryPolicy) -> None:
@@ -68,8 +69,8 @@ class RetryBlocks:
         noted = self._errors.copy()
         self._errors.clear()
         if self._attempt.record.was_requested:
-            # A requested run gets no later try. The requester gets its result, and a repair must make no more calls
-            # than it has planned.
+            # A rerun or an extra run gets no later try. Its requester gets the result, and a repair must make no more
+            # calls than it has planned.
             return
         cause_ids: set[int] = set()  # Exceptions may be unhashable, and their chain may be circular.
         while error is not None and id(error) not in cause_ids:

@@ -1,6 +1,7 @@
 """A thread pool with one queue and one condition.
 
-Invariant: while the queue is not empty, a woken or new thread has yet to inspect it, or `spawn_error` is set.
+Invariant: while a task is queued, some thread has been woken or started, and is about to inspect the queue. The
+exception is that no thread could be started, which sets `spawn_error`.
 
 Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
 a particular thread, and a thread exits only if it finds the queue empty, so an idle timeout cannot lose a task.
@@ -80,7 +81,7 @@ class WorkerPool(Generic[Task]):
         self._wakeup_pending = True
 
     def provide_worker(self) -> None:
-        """Start a thread unless one is free, or raise RuntimeError. This shows whether a thread shortage has ended."""
+        """Start a thread unless one is free, to test whether threads can start again. Raise RuntimeError if not."""
         if not (self._idle_workers or self._wakeup_pending or self._closed):
             self._spawn(self._work)
             self._wakeup_pending = True

@@ -55,8 +55,8 @@ class Call(Generic[T]):
         self.error: BaseException | None = None
         self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function
-        # Delete the variable, because its `repr` may show a password, and error reporters such as Sentry record
-        # variables. They see this frame if `spawn` fails below, and the function then raises in the `except` block.
+        # Delete the variable, because its `repr` may show a password. If `spawn` fails below, the function is called
+        # from this frame. If it then raises, error reporters such as Sentry record this frame's variables.
         del function
         self._pid = os.getpid()
         self._started_ms = clock.SYSTEM.boot_ms()

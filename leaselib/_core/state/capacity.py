@@ -25,7 +25,8 @@ class WorkerCapacity:
 class Source:
     """A set of jobs that competes for threads as one: those of one stored-job handler, or all jobs in code.
 
-    A source takes a *turn* when one of its claims is sent. `dispatcher` explains regular and extra turns.
+    A source takes a *turn* when one of its claims is sent. While all its threads have long runs, `dispatcher` gives its
+    short jobs *extra* turns. All other turns are *regular*.
 
     Attributes:
         limit: The most threads that it may have at once.

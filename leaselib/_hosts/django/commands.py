@@ -13,7 +13,7 @@ from types import ModuleType
 from leaselib._hosts.stack import current_stack, function_of, loaded_module, thread_stack
 from leaselib.errors import ConfigurationError
 
-# The (module, function) pairs that show on a stack that Django is loading the project. Each internal function is
+# Django is loading the project if one of these (module, function) pairs is on the stack. Each internal function is
 # followed by its documented caller, which still matches if Django renames the internal one.
 PROJECT_LOADERS = {
     ("django.apps.registry", "populate"),  # Calls AppConfig.ready().

@@ -92,7 +92,7 @@ class _Member(Generic[T]):
         while (following := chain[-1].next) and (following.joins_previous or not only_adjacent):
             chain.append(following)
         # Suppose that A (`self`) is added, and then B in a nested `atomic()`. Django has called A's callback, so A's
-        # savepoints were not rolled back, but B's may have been. Only the savepoints of the last member need this
-        # check, because the whole chain was still in Django's list when that member was added.
+        # savepoints were not rolled back, but B's may have been. When the last member was added, the whole chain was
+        # still in Django's list. So only a savepoint that was open at that time can have discarded a member since.
         maybe_rolled_back = chain[-1].savepoints - self.savepoints - {None}
         return [member for member in chain if member.savepoints.isdisjoint(maybe_rolled_back) and not member._is_done]

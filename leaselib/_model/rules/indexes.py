@@ -8,15 +8,15 @@
 | `lost` | not removed, with lost slots on record | when the last one was recorded |
 | `paused` | not removed, paused and not resumed | the end of the pause, which may have passed |
 | `overdue` | not removed, with a due slot, and not paused indefinitely | when the job becomes overdue |
-| `due` | stored, and otherwise like `overdue`; there is one such index per handler | when the slot can start |
+| `due` | as in `overdue`, but only stored jobs, with one index per handler | when the slot can start |
 | `requested` | with a run request in any state | 0 |
 | `expires` | waiting to be deleted | when they may be deleted |
 | `running` | with an unfinished run | 0 |
 | `abandoned` | with an unfinished run that has a `run_input` and no live lease | 0 |
 
-The poll for stored jobs reads `abandoned` to find their dead runs. Every run of a stored job has a `run_input`, which
-holds the job's definition. The scheduled runs of jobs in code have none, so the index omits them. The expired-lease
-scan finds those.
+Instances poll `abandoned` to find the dead runs of stored jobs. Every run of a stored job has a `run_input`, which
+holds the job's definition. The scheduled runs of jobs in code have none, so the index omits them. A separate scan for
+expired leases finds those.
 
 A store updates its indexes whenever it writes a job.
 
@@ -37,7 +37,7 @@ _is_request_key = methodcaller("startswith", REQUEST_KEY_PREFIX)
 
 
 def index_times(metadata: JobMetadata) -> dict[IndexName, int]:
-    """Return a job's time in each index that follows from its metadata and contains it."""
+    """Return the indexes to which a job belongs because of its metadata, with its time in each."""
     times = {} if "removed" in metadata else _listed_job_times(metadata)
     if any(map(_is_request_key, metadata)):
         times["requested"] = 0
@@ -64,7 +64,7 @@ def due_index_times(metadata: JobMetadata) -> dict[IndexName, int]:
 
 
 def run_index_times(unfinished: Sequence[RunRecord], now_ms: int) -> dict[IndexName, int]:
-    """Return a job's time in each index that follows from its unfinished runs and contains it."""
+    """Return the indexes to which a job belongs because of its unfinished runs, with its time in each."""
     times: dict[IndexName, int] = {}
     if unfinished:
         times["running"] = 0

@@ -1,7 +1,7 @@
 """Have an instance continue a dead run, because no rerun or extra run can start while it is unfinished.
 
-After downtime, instances sometimes leave a dead run alone, because the job's next slot will replace it. A waiting
-caller of `run_now` or `rerun` makes them take the run over instead, except when a slot can start at once.
+After downtime, instances sometimes leave a dead run alone, because the job's next slot will replace it. While a caller
+of `run_now` or `rerun` is waiting, they take the run over instead. A slot that can start now still replaces the run.
 
 The caller shows that it waits by adding a run request (`_model.run_requests`) to the job's record. A run request
 normally gets a slot when its run starts. This one has the dead run's slot from the outset, so it starts no new run.
@@ -52,7 +52,7 @@ def dead_runs_of(state: JobState, now_ms: int) -> list[RunRecord]:
 
 
 def does_requested_work(state: JobState, run: RunRecord, rerun_of_ms: int | None, *, has_no_context: bool) -> bool:
-    """Return whether a dead run, once it is continued, does what a rerun or an extra run is requested for."""
+    """Return whether continuing a dead run does the caller's work. `rerun_of_ms` is None if that is an extra run."""
     if run.original_ms == rerun_of_ms:
         return True
     if _has_former_arguments(state, run):
@@ -102,7 +102,7 @@ class TakeoverWait:
                     break
         finally:
             replacement = None  # None deletes the request.
-            if self.is_continued:  # For a rerun, a request must stay so that an instance records the outcome.
+            if self.is_continued:  # If the run counts as a rerun, keep a request, so that its outcome gets recorded.
                 replacement = run_requests.after_caller_left(self.run.slot_ms, repaired_slot_ms)
             with suppress(StoreError):  # Housekeeping disposes of old requests.
                 self._update(request_change(request_id, replacement))

@@ -57,10 +57,11 @@ class ExtraRuns(StartingAction):
     def prepare_own_run(self, job: str, schedule: str, wait: Duration, *, allows_overlap: bool) -> Settlement | None:
         """Prepare an extra run that the caller claims and executes in its own process, or raise RunRefusedError.
 
-        That run would supersede the job's due slots without a trace. So a running instance gets `wait` to start those
-        slots first. If no instance has the job, or the latest of those slots is paused, this method records them as
-        lost or skipped, and returns that update. `schedule` is the caller's own description of the job's schedule, in
-        case no instance has lived long enough to register it.
+        That run would supersede the job's due slots without a trace, so they must be *settled* first: each needs a run,
+        or a recorded reason for none. Normally, wait up to `wait` for an instance to start them. If no instance has the
+        job, or the latest due slot is paused, record them as lost or skipped instead, and return that update.
+
+        `schedule` describes the job's schedule, in case no instance has lived long enough to register it.
         """
         wait_ms = duration_ms("wait", wait, min_ms=0)
         shared_wait = CallerWait(wait_ms)
@@ -75,8 +76,8 @@ class ExtraRuns(StartingAction):
                 )
         while True:
             state, now_ms = self._read(job), self._now_ms()
-            # Settling needs a schedule, but the record has none until an instance registers the job. So supply one
-            # in the way that an import does. This changes only the local copy of the state.
+            # Settling needs a schedule, but the record has none until an instance registers the job. So add one to the
+            # local copy of the state, under the key that serves the same purpose for imported jobs.
             state = with_changes(state, {registry.IMPORTED_SCHEDULE_KEY: schedule_text_of(state) or schedule})
             check_not_running(state, allows_overlap, now_ms)
             check_no_takeover_pending(state, now_ms)

@@ -17,7 +17,11 @@ _log = get_logger("leaselib.scheduler")
 
 
 def can_outrun_commit(schedule: Schedule, edit: Change, now_ms: int) -> bool:
-    """Return whether an edit asks for a run right now. A recurring slot that happens to be near does not count."""
+    """Return whether an edit makes the job due so soon that it could start before the caller's transaction commits.
+
+    A one-off counts if it is due within `SLOW_REQUEST_MS`. A recurring job counts only if it is due already, because
+    its next slot may be near just by chance.
+    """
     due_ms = edit.changes.get("due")
     margin_ms = SLOW_REQUEST_MS if isinstance(schedule, At) else 0
     return isinstance(due_ms, int) and due_ms <= now_ms + margin_ms
@@ -41,7 +45,7 @@ def _warn_once(handler: str, *, can_join: bool) -> None:
 
 
 def warn_about_other_databases(followed: str | None) -> None:
-    """Warn, once for each database, about an open transaction besides the one that `enqueue` follows."""
+    """Warn, once for each database, about open transactions other than `followed`, whose commit `enqueue` awaits."""
     for alias in transactions.aliases_in_transaction():
         if followed is not None and transactions.usually_end_together(alias, followed):
             continue

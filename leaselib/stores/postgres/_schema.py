@@ -7,8 +7,8 @@ All files are PL/pgSQL fragments that run inside `sql/migrate.sql`. All but `000
 An existing database receives an edit only when `VERSION` increases. To change what the SQL does:
 
 1. Increase `VERSION`, and rename the entry point to `execute_batch_<VERSION>`. Clients call that function, so they
-   detect an outdated schema without an extra query. Keep the old name as a wrapper while `OLDEST_CLIENT_VERSION`
-   includes its clients.
+   detect an outdated schema without an extra query. Keep the old name as a wrapper until `OLDEST_CLIENT_VERSION` is
+   higher than the version in that name.
 2. Put changes to tables and types in a new file.
 3. Edit functions in place. Running instances of older releases then call the new code. If they need the old arguments
    or behavior, rename the function: each name ends in a schema version, so `confirm_8` becomes `confirm_<VERSION>`.
@@ -33,7 +33,7 @@ VERSION = 11
 """The schema version that this release requires."""
 
 OLDEST_CLIENT_VERSION = 9
-"""The oldest schema version for whose clients the migrations create all functions."""
+"""The migrations create all functions that a client needs, if it was built for this schema version or a later one."""
 
 DEFAULT_SCHEMA = "leaselib"
 MIGRATION_LOCK_TIMEOUT_S = 3

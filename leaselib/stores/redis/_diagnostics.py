@@ -126,7 +126,10 @@ def _check_other_keys(connection: NodeConnection, deadline: Deadline) -> Iterato
 
 
 def _check_database_isolation(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Iterator[Finding]:
-    """Detect a server that accepts SELECT but ignores it. Another database then has the same random `epoch` value."""
+    """Detect a server that accepts SELECT but ignores it.
+
+    The key `EPOCH` holds a random ID of the store's data. If two databases show the same ID, they are really one.
+    """
     database = config.server_options["db"]
     other = 1 if database == 0 else 0
     key = Keyspace(config.namespace, sharded=False).for_namespace(EPOCH).first
@@ -215,7 +218,7 @@ def _describe_memory_limit(info: ServerInfo) -> str:
 
 
 def _can_evict_jobs(info: ServerInfo) -> bool:
-    # The volatile policies only evict keys that have a TTL. A service's own policy may evict any key.
+    # The volatile policies only evict keys that have a TTL. Assume that a provider's custom policy can evict any key.
     return not info.text("maxmemory_policy").startswith(("noeviction", "volatile-", _UNKNOWN))
 
 
