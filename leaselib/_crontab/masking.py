@@ -45,7 +45,10 @@ _BEFORE_VALUE = (
     r"""['"]?"""
 )
 _END_OF_VALUE = r"""\\?&[\w.-]+=|\\?['"]{1,2}(?![^\s;|&)>%])"""
-"""Matches the next parameter, or closing quotes before a space, an operator or the `%` that ends the command."""
+"""Matches what ends a secret value: the URL's next parameter, or closing quotes.
+
+A quote counts as closing if it is last, or precedes a space, a shell operator or `%`, which ends a crontab's command.
+"""
 # If a shell word is just a URL, a quoted value may contain spaces. In a script (see `_SCRIPT`), a space ends the value.
 _PARAMETER_IN_URL = re.compile(rf"{_BEFORE_VALUE}(?P<secret>(?:(?!{_END_OF_VALUE}).)+)", re.IGNORECASE)
 _PARAMETER_IN_SCRIPT = re.compile(rf"{_BEFORE_VALUE}(?P<secret>(?:(?!{_END_OF_VALUE})\S)+)", re.IGNORECASE)

@@ -1,4 +1,7 @@
-"""List and search the jobs of one handler. Most indexes do not separate the handlers, so jobs have to be read.
+"""List and search the stored jobs of one handler.
+
+Only the index `due` is kept per handler. The other indexes mix the names of all handlers' jobs, so this module must
+read a job to learn its handler.
 
 `handler_jobs` searches by name, so it reads only the jobs whose names match, up to a fixed number. `ArgumentScan`
 searches for a term such as `user=42`. It has to read each job's arguments, and stops after `MAX_SCAN_MS`.
@@ -61,7 +64,7 @@ class ScanReport(NamedTuple):
 
 
 class ArgumentScan:
-    """One search for the jobs that have an argument. A name that contains the whole search text matches too."""
+    """One search for a term such as `user=42` in the jobs' arguments. A job whose name contains it matches too."""
 
     def __init__(self, listing: JobListing, handler: str, state: HandlerJobState, term: ArgumentTerm) -> None:
         self._listing = listing
@@ -154,7 +157,7 @@ def _in_reading_order(indexed: list[str], handler: str, state: HandlerJobState) 
 
 
 def _distance(name: str, handler: str) -> int:
-    """Rank a name by how unlikely its job is to be the handler's."""
+    """Guess from a job's name whether it is the handler's. Return 0 if likely, 1 if unknown, and 2 if unlikely."""
     if name.startswith(f"{handler}:"):
         return 0
     if generated_names.split(name):  # It was generated for another handler.

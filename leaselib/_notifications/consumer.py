@@ -14,7 +14,9 @@ Item = TypeVar("Item")
 
 
 class Consumer(ABC, Generic[Item]):
-    """Consumes items one at a time, on a thread that starts on demand. A subclass keeps them under `_changed`.
+    """Consumes items one at a time, on a thread that starts on demand.
+
+    A subclass provides the queue of items, and guards it with the lock of the condition `_changed`.
 
     Attributes:
         spawn_error: Why the thread could not be started. The items stay queued, and `wake` tries again.
@@ -75,7 +77,7 @@ class Consumer(ABC, Generic[Item]):
                 self._changed.wait_for(self.has_ended, timeout_s)
 
     def _consume_if_no_thread(self) -> None:
-        """After `close`, consume the remaining items on the caller's thread if no other could be started."""
+        """After `close`, consume the remaining items on the caller's thread, unless a thread is consuming them."""
         with self._changed:
             if self._thread is not None:
                 return

@@ -35,7 +35,9 @@ def describe_shortened_pause(earlier: Iterable[Pause | None], pause: Pause) -> s
         if replaced is None or replaced.actor == pause.actor or _lasts_as_long(pause, replaced):
             continue
         if replaced.until_ms is not None and replaced.reason == pause.reason:
-            continue  # The same code on another machine, such as a handler that backs off from a rate limit.
+            # Do not warn. A timed pause with the same reason probably comes from the same code on another machine, such
+            # as a handler that backs off from a rate limit.
+            continue
         end = "without an end" if replaced.until_ms is None else f"until {format_iso(from_ms(replaced.until_ms))}"
         reason = f" ({replaced.reason!r})" if replaced.reason else ""
         return (

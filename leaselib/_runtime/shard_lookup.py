@@ -21,7 +21,7 @@ class ShardLookup:
         assign: Passes a job to the named shard, or raises RuntimeError if that shard's thread cannot be started.
 
     Attributes:
-        unassigned: The waiting jobs by name. A stored job has no definition until its shard loads it.
+        unassigned: The waiting jobs by name. The value for a stored job is None, because its shard will load it.
     """
 
     def __init__(

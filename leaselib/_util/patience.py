@@ -1,7 +1,8 @@
 """Let the requests of an instance wait for a store that is slow, but keeps answering.
 
-Inside a `Patience` block, a timeout limits how long the store may be silent, rather than the whole request. `Deadline`
-in `stores._connection` has an example, and `_model.time_limits` lists the requests to which this applies.
+Inside a `Patience` block, a timeout limits how long the store may be silent, rather than the whole request. A timeout
+of 5 seconds then allows three round trips of 3 seconds each. `stores._connection.Deadline` enforces the timeouts, and
+`_model.time_limits` lists the requests to which this applies.
 """
 
 from __future__ import annotations

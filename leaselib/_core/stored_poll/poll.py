@@ -1,8 +1,12 @@
 """Decide when an instance asks the store about stored jobs, which it keeps in memory only while they have work.
 
-Each *round* of the poll sends the queries of the package's other modules together: for due jobs, paused handlers and
-dead runs, and if needed, for running jobs and the next page of a rewind. In a backlog, the scans for due jobs also
-continue between rounds. `io.recurring` documents the methods that have no docstring here.
+The instance periodically sends a batch of queries, which is called a *round*. It asks for the due jobs, the paused
+handlers and the jobs with a dead run. If needed, it also asks for the running jobs. After the store's clock was set
+back, each round also loads some waiting jobs to correct their due times, which is called a *rewind*.
+
+A *scan* loads about as many due jobs of one handler as can start soon. If more are due, it continues between rounds.
+
+`io.recurring` documents the methods that have no docstring here.
 """
 
 from __future__ import annotations
@@ -21,10 +25,10 @@ _DEFAULT_INTERVAL_MS = Timing.stored_poll_interval_ms
 
 
 class StoredJobPoll(InstancePoll[FoundJobs]):
-    """Sends a round of queries at least once per heartbeat, so that takeovers stay within their bound.
+    """Sends a round at least once per heartbeat, because a takeover must start within two heartbeats of a lease's end.
 
-    The helpers queue their own queries. This object is itself the round's last request, which asks for the jobs with a
-    dead run. Its response ends the round.
+    `start_round` has the other modules queue their queries. This object is itself the round's last request, which asks
+    for the jobs with a dead run. Its response ends the round.
     """
 
     purpose = "look for stored jobs to take over"
@@ -86,8 +90,9 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
     def _may_have_missed_running_jobs(self) -> bool:
         """Return whether a job may be running that this instance has never loaded.
 
-        Such a job may have a short heartbeat, which requires more frequent rounds. At the default interval, a round
-        normally loads a job before it starts. A new instance or a slower poll can miss a job.
+        The instance must load such a job to learn its heartbeat, because a short one requires more frequent rounds.
+        A round normally loads each job before it starts. But the job may have started before this instance did, or
+        between two rounds that are further apart than the default.
         """
         return not self._running.were_read or self._round_ms() > _DEFAULT_INTERVAL_MS
 

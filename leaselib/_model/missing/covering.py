@@ -74,7 +74,8 @@ def times_under_covers_missed(state: JobState, run: RunRecord | None) -> range:
     """Return the times of the slots whose work a run has done, given that its job has `covers_missed`."""
     if run is None or run.status != "success":
         return range(0)
-    if run.rerun_of_ms is not None:  # The option does not apply to a rerun, but the job may also be a one-off.
+    if run.rerun_of_ms is not None:
+        # `covers_missed` does not apply to a rerun. But if the job is also a one-off, its earlier tries are covered.
         return _times_of_earlier_tries(state, run)
     return range(rules.MIN_TIME_MS, run.slot_ms)
 

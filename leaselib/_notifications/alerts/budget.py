@@ -44,7 +44,7 @@ class StoreBudget:
         return self._stop_began_ms is not None
 
     def hurry(self, half_ms: int) -> None:
-        """Set the end times, so that sharing ends in `half_ms`, and the stop in twice that time. Any thread may call.
+        """Set the end times for a stop that ends in `2 * half_ms` from now. Any thread may call this method.
 
         The store gets at least the stop's first `MIN_STORE_MS`. A further call can only bring the end times forward.
         """

@@ -1,7 +1,11 @@
 """The alerts that one instance has yet to send.
 
-An alert may wait an hour for its rate limit, and the process may end meanwhile. So the outbox also saves its alerts in
-the store, from where another instance can send them. `ledger` does that I/O, and defines key, topic and losses.
+An alert's *key* consists of its alert function, its *kind*, such as `failed`, and its *topic*, which is usually a job.
+Once an alert has been sent, later ones with its key wait for an hour, the *quiet period*. An alert can also have
+`losses`, such as the lost slots of several jobs. Each of those has its own quiet period.
+
+The process may end while an alert waits. So the outbox also saves its alerts in the store, from where another instance
+can send them. The `Ledger` does that I/O.
 
 Alerts about lost slots have the kind `skip`, after their event. If too many topics of one kind have problems, the
 further alerts are merged into one, the kind's *summary*.
@@ -22,7 +26,7 @@ from leaselib._notifications.listeners import AlertFunction
 GATHER_MS = 10_000
 """How long an alert about lost slots waits for those of other jobs, and for the runs that catch up."""
 GATHER_RETURNS_MS = 2_000
-"""How long an alert about a late return waits for other calls, which often wake up together."""
+"""How long an alert about a call that returned too late waits for other such calls, which often wake up together."""
 SAVE_DELAY_MS = 1_000
 """How long changes to a waiting alert are collected, so that a thousand failures cost a few writes."""
 
@@ -33,9 +37,9 @@ class Pending:
 
     Attributes:
         due_ms: When to consider it next, on the instance's clock.
-        is_delayed: Whether the alert is late, because of a rate limit, an exception while it was being sent, or
-            adoption from another instance. Such an alert is dropped if its problem has ended. At the end of a stop,
-            delayed alerts are not sent, so the flag is also set then to leave an alert to an instance that reserved it.
+        is_delayed: Whether the alert was held back by a quiet period or an exception, or was adopted from another
+            instance. A delayed alert is dropped if its problem has ended, and is not sent at the end of a stop.
+            A stopping instance also sets the flag to leave an alert to another instance that is about to send it.
         is_saved: Whether the store has the alert, with all its `jobs` and `losses`.
         failures: How often the function has raised.
     """

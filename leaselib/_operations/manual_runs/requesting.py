@@ -100,11 +100,14 @@ class Requester:
         return None
 
     def _withdraw(self, job: str, request_id: str, request: RunRequest, *, in_flight: bool) -> int | None:
-        """Delete a request unless it has started a run. Return the slot of that run."""
+        """Delete a request and return None. If it has already started a run, keep it and return that run's slot.
+
+        `in_flight` means that the update from `_submit` may still be on its way to the store.
+        """
         key = REQUEST_KEY_PREFIX + request_id
         update = UpdateJobMetadata.of(job, removal([key]), {key: request.to_json()})
         try:
-            if in_flight:  # Make the condition of the submission fail, in case it reaches the store later.
+            if in_flight:  # Change the key that the submission expects, so that the store refuses it if it arrives.
                 self._store.send_request(UpdateJobMetadata.of(job, {LAST_REQUEST_KEY: key}), self._timeout)
             if self._store.send_request(update, self._timeout):
                 return None

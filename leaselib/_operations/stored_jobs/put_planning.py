@@ -67,7 +67,8 @@ def plan_put(
     old_schedule = None if old is None else old.schedule
     has_new_schedule = old_schedule != definition.schedule
     if has_new_schedule and isinstance(schedule, At) and _has_run_for(state, schedule.slot_ms):
-        # It stays finished. If it were due, `max_late` could list it as lost, and a repair would repeat its work.
+        # The one-off has already run for this time, so do not make it due. Its slot could be older than `max_late`, and
+        # so be listed as lost. A repair would then repeat the work.
         changes |= {"since": now_ms, "due": None, "expires": now_ms + retention_ms, "schedule": None}
     elif has_new_schedule:
         due_ms = shared_due_ms(old_schedule, facts.due_ms, schedule, now_ms)
@@ -144,9 +145,10 @@ def put_warnings(state: JobState, definition: StoredDefinition, schedule: Schedu
 
 
 def shared_due_ms(old: str | None, due_ms: int | None, new: Schedule | None, now_ms: int) -> int | None:
-    """Return the latest past slot of a new recurring schedule, if that slot is also waiting under the schedule `old`.
+    """Return the slot that stays due when a job changes from the schedule `old` to a recurring one, or None.
 
-    Suppose that an hourly job becomes half-hourly at 10:00:02, before 10:00 has started. Keeping 10:00 due lets it run.
+    Suppose that an hourly job becomes half-hourly at 10:00:02, before 10:00 has started. That slot stays due, because
+    it is the latest past slot of the new schedule, and was waiting to start under the old one.
     """
     old_schedule = read_schedule(old)
     if old_schedule is None or due_ms is None or new is None or isinstance(new, At):
@@ -180,7 +182,7 @@ def keep_exact_time(state: JobState, definition: StoredDefinition) -> StoredDefi
 
 
 def _has_run_for(state: JobState, time_ms: int) -> bool:
-    """Return whether the newest run rules out another one for a one-off with this time."""
+    """Return whether the job's newest run was for this time, so that a one-off with this time must not run again."""
     newest, later = state.newest, state.facts.later_try
     if newest is None:
         return False

@@ -80,8 +80,8 @@ class Connector:
 def _combine(targets: Sequence[Target], errors: Sequence[Error]) -> Error:
     """Merge the errors of several addresses, and keep their SQLSTATE if they agree on it.
 
-    Otherwise the result is transient. It counts as a rejection, which suggests a wrong configuration, if every server
-    has rejected the client. If not, it has no SQLSTATE and counts as an outage.
+    If they disagree, the result is a transient error. If every server has rejected the client, it is marked as a
+    rejection, which suggests a wrong configuration. Otherwise it gets no SQLSTATE, and so counts as an outage.
     """
     messages = dict.fromkeys(str(error) for error in errors)
     combined = OperationalError("; ".join(messages))
