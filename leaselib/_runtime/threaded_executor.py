@@ -125,14 +125,16 @@ class ThreadedExecutor(Executor):
         """Return the time between SIGTERM and SIGKILL for an aborted attempt's commands, or None to let them run on.
 
         A stop lets the commands run on for the first part of its timeout, so that they have a chance to finish.
+        That does not apply if the attempt has timed out, been cancelled or lost its lease.
         """
         grace_ms = super()._command_grace_ms()
         group, now_ms = self._group, clock.SYSTEM.boot_ms()
         if not grace_ms or group.stop_deadline_ms is None:
             return grace_ms
         timed_out_or_cancelled = self.attempt.abort.grace_end_ms is not None
-        # Reserve the last quarter of the stop timeout for ending the commands and handing their runs over. The commands
-        # get up to half of it, but never more than `COMMAND_GRACE_MS`, so the reserve is capped at twice that constant.
+        # Reserve the last quarter of the stop timeout, and at least a second, for ending the commands and handing their
+        # runs over. The commands get up to half of the reserve, but never more than `COMMAND_GRACE_MS`. So the reserve
+        # is capped at twice that constant.
         reserved_ms = min(max(group.stop_timeout_ms // 4, 1_000), 2 * COMMAND_GRACE_MS)
         if now_ms < group.stop_deadline_ms - reserved_ms and not timed_out_or_cancelled:
             return None

@@ -2,7 +2,7 @@
 
 An alert's *key* consists of its alert function, its *kind*, such as `failed`, and its *topic*, which is usually a job.
 Once an alert has been sent, later ones with its key wait for an hour, the *quiet period*. An alert can also have
-`losses`, such as the lost slots of several jobs. Each of those has its own quiet period.
+`losses`, such as the lost slots of several jobs. Each loss then has its own quiet period instead.
 
 The process may end while an alert waits. So the outbox also saves its alerts in the store, from where another instance
 can send them. The `Ledger` does that I/O.

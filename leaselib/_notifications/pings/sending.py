@@ -201,7 +201,7 @@ class _Reporter:
 
     def warn_of_shared_check(self, ping: QueuedPing) -> None:
         """Warn if different job names lead to one check, where the pings of one job hide the silence of the other."""
-        # Only URLs that identify a job by its slug can collide, because different names can have the same slug. Do not
+        # Test only the URLs that identify a job by its slug, because different names can have the same slug. Do not
         # track a ping that has a `handler`. Its job may be one of many one-offs, whose names would fill the memory.
         if not ping.templates.uses_slug or ping.handler is not None:
             return
