@@ -120,7 +120,7 @@ class HandlerRow:
         """The most urgent state of the handler's jobs.
 
         A few paused jobs must not make the whole handler look paused. So if the handler has waiting jobs and is not
-        paused itself, ignore the states that are less urgent than `RUNNING`, such as `PAUSED` and `RETRYING`.
+        paused itself, `WAITING` replaces any state less urgent than `RUNNING`, such as `PAUSED` or `RETRYING`.
         """
         for group in self.groups:
             others_will_run = self.waiting.value and not any(job.handler_paused for job in group.jobs)

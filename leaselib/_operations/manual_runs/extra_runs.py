@@ -57,9 +57,10 @@ class ExtraRuns(StartingAction):
     def prepare_own_run(self, job: str, schedule: str, wait: Duration, *, allows_overlap: bool) -> Settlement | None:
         """Prepare an extra run that the caller claims and executes in its own process, or raise RunRefusedError.
 
-        That run would supersede the job's due slots without a trace, so they must be *settled* first: each needs a run,
-        or a recorded reason for none. Normally, wait up to `wait` for an instance to start them. If no instance has the
-        job, or the latest due slot is paused, record them as lost or skipped instead, and return that update.
+        Unless the job allows overlaps, that run would supersede its due slots without a trace. So they must be
+        *settled* first: each needs a run, or a recorded reason for none. Normally, wait up to `wait` for an instance to
+        start them. If no running instance has the job, or the latest due slot is paused, record them as lost or skipped
+        instead, and return that update.
 
         `schedule` describes the job's schedule, in case no instance has lived long enough to register it.
         """

@@ -182,7 +182,7 @@ def keep_exact_time(state: JobState, definition: StoredDefinition) -> StoredDefi
 
 
 def _has_run_for(state: JobState, time_ms: int) -> bool:
-    """Return whether the job's newest run was for this time, so that a one-off with this time must not run again."""
+    """Return whether a one-off with this time must not run again, because the job's newest run was for that time."""
     newest, later = state.newest, state.facts.later_try
     if newest is None:
         return False

@@ -103,7 +103,8 @@ def write_after_commit(
         while batch := progress.next_batch():
             _write_with_retries(store, [job.put for job in batch], timeout)
             progress.stored += len(batch)
-            # Wake the instance only for the batch's oldest job. It loads that job first, so a later one could overtake.
+            # The instance may load the job for which it is woken ahead of the others. To keep the jobs in order, wake
+            # it only for the batch's oldest job.
             batch[0].wake_instance()
     except StoreError as error:
         raise _with_advice(error, jobs[progress.stored].put, progress.describe_rest()) from error
