@@ -43,7 +43,10 @@ class LastWarning(NamedTuple):
 
 
 class CapacityCheck:
-    """One check of the store's usage. Call `take_turn`, and then `run` if it returned True. Both raise StoreError."""
+    """One check of the store's usage.
+
+    Call `take_turn`, and then `run` if it returned True. Both raise StoreError if the store fails.
+    """
 
     def __init__(self, store: Store, *, sends_alerts: bool) -> None:
         self._store = store

@@ -18,8 +18,8 @@ PAGE_SIZE = 500
 class RunningJobs:
     """Loads each running job once, to learn its heartbeat interval.
 
-    If that interval is shorter than the poll's, the poll adopts it. Otherwise a takeover could not start within two
-    heartbeats of the lease's end.
+    If that interval is shorter than the poll's, the poll adopts it, because a takeover must start within two heartbeats
+    of the lease's end.
     """
 
     def __init__(self, instance: InstanceState) -> None:
