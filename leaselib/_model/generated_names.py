@@ -2,7 +2,7 @@
 
 | digits | content | purpose |
 | --- | --- | --- |
-| 8 | a serial number | Jobs with the same due time sort by name, and so in the order of their `enqueue` calls. |
+| 8 | a serial number | A handler's jobs with the same due time sort in the order in which a process enqueued them. |
 | 18 | random | The name is unique, and cannot be guessed. |
 | 6 | a checksum | A user's own name, such as `receipt:` with an order's UUID, does not pass for a generated one. |
 

@@ -1,7 +1,7 @@
 """Notice that a new schedule leaves a day, week or month without its slot, or gives it two.
 
 A new schedule applies from the moment of the change, as in cron. Moving a daily report from 14:00 to 10:00 at noon
-therefore drops that day's report. No slot is listed as lost, because none was ever due, so these functions warn of it.
+therefore drops that day's report. No slot is listed as lost, because none was ever due. These functions only warn.
 """
 
 from __future__ import annotations

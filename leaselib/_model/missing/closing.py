@@ -79,7 +79,8 @@ def _listed_failures(state: JobState, runs: Mapping[int, RunRecord]) -> list[_Fa
 def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list[_Failure]:
     """Omit a failed rerun if an earlier failure, or a stored range of missing slots, already lists its slot.
 
-    The list of failures has a size limit, so repeated reruns of one slot could otherwise push other slots off it.
+    The list of failures has a size limit, so repeated reruns of one slot could otherwise push other slots off it. But
+    always keep the newest failed rerun, and a cancelled rerun that is the last failure of its slot.
     """
     newest_rerun_ms = max((failure.run_ms for failure in failures if failure.is_rerun), default=None)
     last_try_of = {failure.original_ms: failure for failure in failures}

@@ -15,7 +15,10 @@ from leaselib.schedules import At
 
 
 def counts_as_failed(state: JobState) -> bool:
-    """Return whether a run has failed, with no success since for its slot or a later one. A missed one-off counts."""
+    """Return whether a run has failed, with no success since for its slot or a later one.
+
+    A stored job also counts as failed if its last slot was lost, as when a one-off is missed.
+    """
     return state.facts.has_failed or has_unrecorded_failure(state)
 
 
@@ -95,7 +98,7 @@ def missed_last_slot_ms(state: JobState, now_ms: int) -> int | None:
     elif facts.is_stored or facts.has_deleted_runs:
         return None  # The lack of a run proves nothing here, because the run may have been deleted.
     elif isinstance(schedule, At) and now_ms > schedule.slot_ms + (facts.overdue_after_ms or 0):
-        # The one-off's time had already passed when the job was first registered, so it is not listed as lost.
+        # The one-off is overdue. It may not be listed as lost, as when the job was first registered after its time.
         slot_ms = schedule.slot_ms
     else:
         return None

@@ -151,7 +151,8 @@ class Review(NamedTuple):
         have dropped slots: old failures move to the ranges only if each slot of the job needs its own call, and release
         0.7 did not move them at all.
 
-        Return False if one run repairs the whole job, because the older slots then do not matter.
+        Return False for a one-off, or a job in code with `covers_missed`. One run does all its missing work, so the
+        older slots do not matter.
         """
         kept_count = len(self.state.facts.failure_slots)
         is_incomplete = kept_count == rules.MAX_KEPT_FAILURES or len(self.failures) < kept_count
