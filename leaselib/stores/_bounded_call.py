@@ -56,7 +56,7 @@ class Call(Generic[T]):
         self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function
         # Delete the variable, because its `repr` may show a password. If `spawn` fails below, the function is called
-        # from this frame. If it then raises, error reporters such as Sentry record this frame's variables.
+        # in the `except` block. If it then raises, error reporters such as Sentry record this frame's variables.
         del function
         self._pid = os.getpid()
         self._started_ms = clock.SYSTEM.boot_ms()

@@ -90,8 +90,8 @@ def warn_after_extra_run(store: Store, job: str, timeout: float) -> None:
 def _describe_missing_slot(store: Store, job: str, timeout: float) -> str | None:
     state = read_state(store, job, 0, timeout)
     now_ms = to_ms(store.now(timeout=timeout))
-    # Warn only if each missing slot needs a call of its own. For other jobs, such as one with `covers_missed`, the
-    # extra run has made up for the missing slots.
+    # Warn only if each missing slot needs a call of its own. For other jobs, such as one with `covers_missed`, any
+    # call does the same work, so this run can replace a rerun.
     needs_each_slot = choose_rule(state, read_fleet(store, timeout)) == "each-slot"
     slot_ms = read_review(store, state, timeout).latest_slot_ms(now_ms) if needs_each_slot else None
     if slot_ms is None:

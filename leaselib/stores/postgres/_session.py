@@ -4,8 +4,8 @@ psycopg's `execute` waits indefinitely for a frozen server, and its `connect` ca
 This module therefore drives psycopg's non-blocking libpq interface. It never cancels a query, because PostgreSQL
 reports a cancelled wait for a synchronous standby as a successful commit.
 
-After each reply, the session calls `note_reply`. If the request comes from the scheduler itself, that call extends its
-`Deadline` by the time spent waiting. The request thus succeeds on a server that is slow but keeps answering.
+After each reply, the session calls `note_reply`. For an instance's own requests, such as claims and heartbeats, that
+extends the `Deadline` by the time spent waiting. They can thus succeed on a server that is slow but keeps answering.
 """
 
 from __future__ import annotations

@@ -128,8 +128,10 @@ class ScriptExecutor:
     def store_error(self, error: Exception, job: str | None = None, node: Node = None) -> StoreError:
         """Convert an error to a `StoreError`.
 
-        On a sharded store, an error for one job is always made transient, because that job's node may fail over.
-        If the error would otherwise be permanent, as with a denied permission, it gets the class `RejectionError`.
+        On a sharded store, a node's failure affects only its jobs. So if `job` is given, the result names that job, and
+        is transient because the node may fail over.
+
+        If such an error would otherwise be permanent, as with a denied permission, it gets the class `RejectionError`.
         An instance retries after it as in an outage, but its health check can report the store as misconfigured.
         """
         with invoked_as(self._invocation):

@@ -30,7 +30,7 @@ from leaselib.stores.redis._indexes.suspects import Suspects
 JOBS_PER_CHECK = 1000
 """How many jobs are checked and repaired at a time.
 
-Release 0.1 wrote no entries, so the first search after an upgrade must check all jobs. With batches, that search makes
+Release 0.1 wrote no entries, so the first search must check all jobs that it wrote. With batches, that search makes
 progress even if it times out.
 """
 

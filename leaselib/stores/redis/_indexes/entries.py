@@ -1,7 +1,8 @@
 """Read, derive and write a job's index entries.
 
 An *entry* is a job's time in one index, such as the time at which it is due. A sharded store cannot write the entries
-together with the job, so they can be wrong. To correct them, call `read_entries`, `inspect_jobs` and `store_entries`.
+together with the job, so they can be wrong. To correct them, call `read_entries`, `inspect_jobs` and `store_entries`,
+in that order.
 
 On a sharded store, a job's entries carry a *stamp*, a random value that every write of them replaces. A changed stamp
 tells `store_entries` that another client has written since `read_entries`.

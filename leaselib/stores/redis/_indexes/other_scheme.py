@@ -60,7 +60,7 @@ def _read_other_index(config: RedisConfig, executor: ScriptExecutor, offset: int
 
 def _only_stranded(executor: ScriptExecutor, jobs: Sequence[str], deadline: Deadline) -> list[str]:
     # Read the times in the indexes first, and then the jobs. If a job runs in between, its time in the index `due` then
-    # looks too early, which is harmless. In the other order, the time would look too late, and the job stranded.
+    # looks too early, which is harmless. In the other order, it would look too late, and the job would be reported.
     stored = executor.run([executor.on_indexes("read_entries", job) for job in jobs], deadline)
     stranded = []
     for job, indexed, actual in zip(jobs, stored, inspect_jobs(executor, jobs, deadline), strict=True):

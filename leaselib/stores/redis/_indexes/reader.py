@@ -116,8 +116,8 @@ class IndexSearch:
         for _ in range(MAX_PAGE_READS):
             found = self._answer_from_page(request, page)
             if request.index_name == "due" and self._findings.corrections.unavailable:
-                # `found` drops unavailable jobs, so the page was read with spare rows to replace them. Check the spare
-                # rows too. Each unavailable job among them enlarges the next page, so a few reads get past many.
+                # `found` keeps at most one unavailable job, so the page has spare rows to replace the others. Check
+                # those rows too. Each unavailable job among them enlarges the next page, so a few reads get past many.
                 rows, _total = value_of(page.result)
                 self._checker.check_and_repair(member.job for member in decode_index_rows(rows))
             else:

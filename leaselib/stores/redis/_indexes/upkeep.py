@@ -2,8 +2,8 @@
 
 A job's *entries* are its times in the indexes, such as the time at which it is due. All indexes are on one *index
 node*, but a job can be on any node, so a client may die between changing a job and storing its entries. A *reader* is
-a client that searches the indexes (`FindJobs`). As part of each search, it therefore checks jobs from two sorted sets
-on the index node, `marks` and `watched`, and repairs their entries.
+a client that searches the indexes (`FindJobs`). Readers therefore check jobs from two sorted sets on the index node,
+`marks` and `watched`, and repair their entries.
 
 A metadata update, purge or deletion takes four steps:
 
@@ -15,8 +15,8 @@ A metadata update, purge or deletion takes four steps:
    expired.
 
 A claim or a finish announces nothing, because `watched` already has the jobs that are due, requested or running. But
-each search checks only a part of `watched`. So that readers find the changed jobs sooner, these are marked afterwards,
-in bulk. Such a mark is removed when the job's entries are next stored.
+only some searches check `watched`, and each reads only a part of it. The changed jobs are therefore marked afterwards,
+in bulk, so that readers find them sooner. Such a mark is removed when the job's entries are next stored.
 
 The *stamp* keeps old entries from overwriting newer ones. It is a random value per job, which is replaced whenever the
 job's entries are stored or the job is marked as changed. Suppose that client A has taken step 3, and client B then
