@@ -82,8 +82,9 @@ def describe_settings():
 
     for name, config in DJANGO_SETTINGS.items():
         settings.LEASELIB = config
-        found = read_project_settings()
-        yield f"effect {found.url} {found.test_url} {found.start} {found.options} of Django setting {name}"
+        with contextlib.suppress(leaselib.ConfigurationError):  # A refused setting is then reported as removed.
+            found = read_project_settings()
+            yield f"effect {found.url} {found.test_url} {found.start} {found.options} of Django setting {name}"
     for name, value in FLASK_SETTINGS.items():
         app = Flask("shop")
         app.config[name] = value
