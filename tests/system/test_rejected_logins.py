@@ -1,14 +1,14 @@
 """A real server rejects a runner's logins for a moment, as after a slip in a change of password."""
 
 import threading
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 from leaselib import Scheduler
 from tests.support.cluster import Recorder
 from tests.support.postgres_servers import postgres_server
-from tests.support.redis_servers import RedisServer
+from tests.support.redis_servers import RedisCluster, RedisServer
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -16,23 +16,29 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 OPTIONS = {"lease": 14, "heartbeat": 1}
 """The lease ends before an instance without a run would try to log in again."""
 REJECTED_LOGINS = 6
+REJECTED_CLUSTER_LOGINS = 100
+"""Each shard and each poll tries every node, so a cluster sees more logins in the same few seconds."""
 
 
 class RedisLogins:
-    def __init__(self, server, admin):
-        self._admin = admin
-        admin.execute_command("ACL SETUSER app on >secret ~* +@all")
+    def __init__(self, server, admins):
+        self._admins = admins
+        self._on_each_node("ACL SETUSER app on >secret ~* +@all")
         self.url = server.url().replace("//", "//app:secret@")
 
     def reject(self):
-        self._admin.execute_command("ACL SETUSER app off")
-        self._admin.execute_command("CLIENT KILL USER app")
+        self._on_each_node("ACL SETUSER app off")
+        self._on_each_node("CLIENT KILL USER app")
 
     def accept(self):
-        self._admin.execute_command("ACL SETUSER app on")
+        self._on_each_node("ACL SETUSER app on")
 
     def rejected_count(self):
-        return sum(int(entry["count"]) for entry in self._admin.acl_log())
+        return sum(int(entry["count"]) for admin in self._admins for entry in admin.acl_log())
+
+    def _on_each_node(self, command):
+        for admin in self._admins:
+            admin.execute_command(command)
 
 
 class PostgresLogins:
@@ -55,7 +61,13 @@ class PostgresLogins:
 @contextmanager
 def redis_logins():
     with RedisServer() as server, closing(server.client()) as admin:
-        yield RedisLogins(server, admin)
+        yield RedisLogins(server, [admin])
+
+
+@contextmanager
+def cluster_logins():
+    with RedisCluster() as cluster, ExitStack() as stack:
+        yield RedisLogins(cluster, [stack.enter_context(closing(node.client())) for node in cluster.nodes])
 
 
 @contextmanager
@@ -121,3 +133,33 @@ def test_one_off_that_fails_during_rejected_logins_gets_its_next_try(start_serve
         "OSError: The mail server is down. (another try follows)"
     ]
     assert len(tries) == 2
+
+
+@pytest.mark.release
+def test_one_offs_on_every_shard_get_their_next_try_after_rejected_logins():
+    may_fail, failed, sent = threading.Event(), set(), []
+    orders = list(range(12))
+    with cluster_logins() as logins:
+        scheduler = Scheduler(logins.url, max_workers=2 * len(orders))
+
+        @scheduler.handler
+        def send(ctx, order):
+            with ctx.retry_later(on=OSError, delay=1):
+                if order not in failed:
+                    failed.add(order)
+                    may_fail.wait(60)
+                    raise OSError("The mail server is down.")
+                sent.append(order)
+
+        for order in orders:
+            scheduler.enqueue(send, kwargs={"order": order}, jitter=0)
+        with closing(scheduler.store), scheduler:
+            try:
+                until(lambda: len(failed) == len(orders), "the first tries to start")
+                logins.reject()
+            finally:
+                may_fail.set()
+            until(lambda: logins.rejected_count() >= REJECTED_CLUSTER_LOGINS, "the runner to keep trying", within_s=25)
+            logins.accept()
+            until(lambda: len(sent) == len(orders), "the next tries", within_s=60)
+    assert sorted(sent) == orders

@@ -99,9 +99,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         """
         if error.job is not None or self._first_rejection_ms is None:
             return False
-        health = self._shard.health
-        last_response_ms = max(health.main.last_response_ms or 0, health.heartbeat.last_response_ms or 0)
-        return last_response_ms <= self._first_rejection_ms
+        return self._shard.health.last_success_ms <= self._first_rejection_ms
 
     def _prepare_outcome(self, state: JobState) -> None:
         """Remember in the attempt what has become of the try that its handler asked for."""

@@ -130,6 +130,17 @@ def test_job_is_stored_and_found_although_its_indexing_failed(gateway, sharded):
     assert find(sharded, "due") == ["job"]
 
 
+@pytest.mark.parametrize(("message", "is_repeated"), [(BUSY, True), (DENIED, False)], ids=["transient", "permanent"])
+def test_urgent_batch_repeats_only_a_transient_failure_of_the_indexes(gateway, sharded, message, is_repeated):
+    change = requests.UpdateJobMetadata.of("job", {"paused": True}, {})
+    gateway.refuse(message, '"announce_write"')
+    with pytest.raises(StoreError, match="the job indexes cannot be written"):
+        sharded.send_request(change)
+    del gateway.replies['"announce_write"',]
+    _, response = sharded.send_batch([new_claim("other"), change])
+    assert isinstance(response, StoreError) == is_repeated
+
+
 def test_refused_finish_does_not_mark_its_job_as_changed(gateway, sharded):
     assert not sharded.finish("job", current_second(), "token", "success")
     sharded.send_request(requests.ListJobs())

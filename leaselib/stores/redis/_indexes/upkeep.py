@@ -169,7 +169,9 @@ class IndexUpkeep:
             return {}
         if is_urgent:  # Claims and heartbeats must not wait again for an index node that has just failed.
             failure = self._changed.recent_failure()
-            if failure is not None:
+            # Do not repeat a permanent error, such as a rejected login. It may have ended, and would still make the
+            # caller give up its update.
+            if failure is not None and failure.transient:
                 return dict.fromkeys(jobs, failure)
         duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
         operations = [self._executor.on_indexes("announce_write", job, token, duration_ms) for job in jobs]
