@@ -4,6 +4,7 @@ import functools
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from unittest import mock
 
 import pytest
@@ -14,6 +15,7 @@ from tests.support.runtime import (
     RARELY,
     EventRecorder,
 )
+from tests.support.waiting import until
 
 
 def test_replace_also_removes_the_job_from_other_schedulers_on_the_store(tmp_path):
@@ -48,6 +50,9 @@ def test_active_run_continues_when_its_job_is_replaced():
         scheduler.add(lambda: release.wait(10) and ran.append("old"), RARELY, name="job")
         scheduler.run_now("job")
         recorder.wait("start")
+        # In the same millisecond, the new job would claim the active run's own slot, and be refused as "running".
+        later = scheduler.store.now() + timedelta(milliseconds=5)
+        until(lambda: scheduler.store.now() > later, "the clock to pass the run's slot")
         scheduler.add(lambda: ran.append("new"), RARELY, name="job", replace=True)
         assert scheduler.run_now("job") == "overlap"
         release.set()
