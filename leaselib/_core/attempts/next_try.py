@@ -92,14 +92,14 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         self._shard.outbox.send(self._outcome)
 
     def _is_locked_out(self, error: StoreError) -> bool:
-        """Return whether the store has answered nothing since it first rejected this request, as with a refused login.
+        """Return whether no request has succeeded since the store first rejected this one, as with a refused login.
 
         A locked-out instance cannot store the outcome either, so it loses nothing by retrying. But if the store accepts
-        other requests, retries do harm: each rejection counts as an outage of the whole store, which stops other jobs.
+        other requests, retries do harm: a rejection can count as an outage of the whole store, which stops other jobs.
         """
         if error.job is not None or self._first_rejection_ms is None:
             return False
-        return self._shard.health.last_success_ms <= self._first_rejection_ms
+        return self._shard.health.last_accepted_ms <= self._first_rejection_ms
 
     def _prepare_outcome(self, state: JobState) -> None:
         """Remember in the attempt what has become of the try that its handler asked for."""

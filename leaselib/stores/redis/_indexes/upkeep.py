@@ -45,7 +45,7 @@ ANNOUNCEMENT_MARGIN_MS = 120_000
 MARK_DELAY_NS = 1_000_000_000
 """How long changed jobs are collected before a batch marks them."""
 RETRY_DELAY_NS = 5_000_000_000
-"""How long batches with claims or heartbeats avoid the index node after it has failed."""
+"""How long batches with claims or heartbeats avoid the index node after it has failed. See `_announce`."""
 MAX_REMEMBERED_JOBS = 50_000
 
 _ANNOUNCED = (requests.UpdateJobMetadata, requests.Purge, requests.DeleteExpiredJob)
@@ -85,7 +85,7 @@ class ChangedJobs:
         self._retry_after_ns = clock.SYSTEM.boot_ns() + RETRY_DELAY_NS
 
     def recent_failure(self) -> StoreError | None:
-        """Return the error for which urgent batches avoid the index node, if any."""
+        """Return the error of a write to the indexes that has failed within `RETRY_DELAY_NS`, if any."""
         return self._failure if clock.SYSTEM.boot_ns() < self._retry_after_ns else None
 
     def add(self, job: str, *, is_started: bool = False) -> None:
@@ -169,8 +169,8 @@ class IndexUpkeep:
             return {}
         if is_urgent:  # Claims and heartbeats must not wait again for an index node that has just failed.
             failure = self._changed.recent_failure()
-            # Do not repeat a permanent error, such as a rejected login. It may have ended, and would still make the
-            # caller give up its update.
+            # After a permanent error, such as a rejected login, ask the node again. Logins may work by now, and the old
+            # error would make the caller give up its update.
             if failure is not None and failure.transient:
                 return dict.fromkeys(jobs, failure)
         duration_ms = int(deadline.left() * 1000) + ANNOUNCEMENT_MARGIN_MS
