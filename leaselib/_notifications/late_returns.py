@@ -38,7 +38,7 @@ class LateReturn(NamedTuple):
         """Whether the slot may stay listed as missing, so that a repair would repeat the work.
 
         That can happen if another attempt has taken the run over, which changes the token, and has not succeeded.
-        Without a takeover, no dismissal is needed, because this instance removes the slot from the missing work.
+        Without a takeover, this instance normally removes the slot from the missing work itself.
         """
         if self.run.is_extra:
             return False

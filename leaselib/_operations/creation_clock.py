@@ -1,7 +1,7 @@
 """Estimate the store's time, so that creating a one-off takes one round trip instead of two.
 
 A put normally reads the job and the store's time before it writes. If a recent put found only unused job names, the
-next name is probably unused too. `stored_jobs.editing` then skips the read, and takes the time from here.
+next name is probably unused too. `stored_jobs.editing` can then skip the read, and take the time from here.
 """
 
 from __future__ import annotations

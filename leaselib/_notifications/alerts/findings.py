@@ -48,7 +48,7 @@ def examine(store: Store, alert: Alert) -> Findings:
     try:
         findings = _examine_jobs(store, alert, list(alert.jobs))
         # An alert keeps only its latest `MAX_JOBS` jobs. If none of them needs a rerun, an earlier one still may, so
-        # search the failed jobs of the handler. For stored jobs, the handler's name is the alert's topic.
+        # search the failed jobs of the handler. For stored jobs, the alert's topic names it, except in a summary.
         may_have_forgotten_jobs = alert.kind == "failed" and len(alert.jobs) == MAX_JOBS
         if may_have_forgotten_jobs and not findings.needs_rerun:
             failed_jobs = _failed_jobs_of_handler(store, alert.topic)
@@ -72,7 +72,7 @@ def _examine_jobs(store: Store, alert: Alert, jobs: list[str]) -> Findings:
             continue
         if _remains(alert.kind, view, hung):
             affected.append(view)
-        # A repair will also include the work of a hung call, once the instance with that call has been restarted.
+        # A repair may also include the work of a hung call, once the instance with that call has been restarted.
         if view.needs_rerun or view.name in hung:
             needs_rerun = True
         hung_instances.update(view.hung_calls_on)
@@ -117,7 +117,7 @@ def _remains(kind: str, job: JobView, hung: set[str]) -> bool:
     """Return whether a job still has the problem that an alert of this kind reports."""
     if kind == "returned":
         # A call has finished after it lost its run. Report that even if the slot has been repaired meanwhile, because
-        # the work was then done twice.
+        # the work may then have been done twice.
         return True
     if job.removed:
         return False

@@ -40,6 +40,7 @@ class Pending:
         is_delayed: Whether the alert was held back by a quiet period or an exception, or was adopted from another
             instance. A delayed alert is dropped if its problem has ended, and is not sent at the end of a stop.
             A stopping instance also sets the flag to leave an alert to another instance that is about to send it.
+            A new loss clears the flag.
         is_saved: Whether the store has the alert, with all its `jobs` and `losses`.
         failures: How often the function has raised.
     """
@@ -113,7 +114,7 @@ class Outbox:
     def unsaved(self) -> list[Pending]:
         """Return the alerts that would be lost if this process ended now.
 
-        Store errors are excluded, because each instance reports such an error again for as long as it lasts.
+        Store errors are excluded, because each instance normally reports such an error again for as long as it lasts.
         """
         return [pending for pending in self.pending.values() if not pending.is_saved and not pending.alert.is_repeated]
 
@@ -139,7 +140,7 @@ class Outbox:
         """Copy the lost slots of the function's other pending alerts into this one, so that one alert has them all.
 
         The key for lost slots depends on the program's jobs, so an alert that was saved before a deploy can have a
-        different key. Each copied alert stays pending until `limits.has_been_reported` finds that its losses were sent.
+        different key. Each copied alert stays pending. It is dropped later if its losses have been sent.
         """
         for other in self.pending.values():
             alert = pending.alert

@@ -1,6 +1,7 @@
 """Logs an error that names an alert function if its call is stuck.
 
-Alert functions are called one at a time, because they may share a mail connection. So a stuck call blocks all alerts.
+Alert functions are called one at a time, because they may share a mail connection. So a stuck call blocks all of
+this instance's alerts.
 """
 
 from __future__ import annotations

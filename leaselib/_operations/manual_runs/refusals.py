@@ -36,7 +36,7 @@ def check_not_running(state: JobState, allows_overlap: bool, now_ms: int) -> Non
 
 
 def check_no_takeover_pending(state: JobState, now_ms: int) -> None:
-    """Raise if the job has a dead run, which a new run would end before its work is done."""
+    """Raise if the job has a dead run, which a new run could end before its work is done."""
     if dead_runs := dead_runs_of(state, now_ms):
         slot = format_iso(from_ms(dead_runs[0].slot_ms))
         raise refusal(

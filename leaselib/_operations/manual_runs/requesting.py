@@ -72,8 +72,8 @@ class Requester:
 
     def _submit(self, state: JobState, request_id: str, request: RunRequest, wait: CallerWait, check: Check) -> None:
         changes = request_change(request_id, request) | {LAST_REQUEST_KEY: request_id}
-        # The update expects `LAST_REQUEST_KEY` as it was read, so it fails if any request was added since. That can be
-        # this very request, if the update is resent after a lost response. The loop then finds it in the record.
+        # The update expects `LAST_REQUEST_KEY` as it was read, so it fails if a caller added a request since. That can
+        # be this very request, if the update is resent after a lost response. The loop then finds it in the record.
         while request_id not in state.facts.run_requests:
             update = UpdateJobMetadata.of(state.job, changes, state.facts.expected(LAST_REQUEST_KEY))
             (is_stored,) = send_all(self._store, [update], self._timeout, None)
