@@ -37,7 +37,7 @@ class ClockSync:
         self.probe_needed = True
 
     def job_added(self, job: LoadedJob) -> None:
-        """Shorten the probe interval to half the job's lease, to notice every outage that can expire a lease.
+        """Shorten the probe interval to half the job's lease, to notice an outage that can expire a lease.
 
         After such an outage, claims are deferred so that healthy runners can renew their leases. If the outage went
         unnoticed, this instance's next claim could end one of their runs.
@@ -144,7 +144,7 @@ class Probe(PendingRequest[Pong]):
         if not error.transient:
             self._clock_sync.probe_needed = True  # This job's records are malformed; try another job.
             if job is not None:
-                shard.health.record_job_error(job, ErrorScope.CLAIM, error)  # The next response to a claim clears it.
+                shard.health.record_job_error(job, ErrorScope.CLAIM, error)  # A response to a slot's claim clears it.
         elif job is not None and not any(other.store_errors for other in shard.jobs.values()):
             # One failing job is enough to report the outage of the whole shard.
             shard.health.record_job_error(job, ErrorScope.SHARD, error)
