@@ -92,7 +92,7 @@ def describe_uneven_period(state: JobState, old_text: str | None, new_text: str 
 def _last_slot_ms(state: JobState, old: Schedule, now_ms: int) -> int | None:
     """Return the latest scheduled slot that has started.
 
-    `state` has only the newest run. If that is a manual run, assume that the old schedule's last slot before it ran.
+    `state` lacks the history. If the newest run is manual, assume that the old schedule's last slot before it ran.
     """
     newest = state.newest
     if newest is None:

@@ -24,8 +24,8 @@ is therefore sent without claims.
 On Redis Cluster, a frozen node can use up a batch's time. The scan for expired leases may then take up to
 `BRIEF_TIMEOUT_S` longer, to read the records on the other nodes.
 
-Do not raise a limit to suit a slow store. After a failover, a request waits on its dead connection for the whole limit.
-With a longer limit, leases would expire meanwhile, and an instance that is shutting down could not record its outcomes.
+Do not raise a limit to suit a slow store. After a failover, a request can spend its limit on a dead connection.
+With a longer limit, leases could expire meanwhile, and an instance that is shutting down might not record its outcomes.
 """
 
 from __future__ import annotations

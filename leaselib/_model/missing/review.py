@@ -111,14 +111,14 @@ class Review(NamedTuple):
     def needs(self, slot_ms: int, now_ms: int) -> bool:
         """Return whether a slot still needs a rerun.
 
-        That is true of every missing slot. It is also true of the slot that `last_error_slot_ms` returns, unless the
-        job has open slots. So a caller may repeat a failed extra run, although that run leaves no work missing.
+        That is true of a slot that is known to be missing, and of the one from `last_error_slot_ms` unless the job
+        has open slots. So a caller may repeat a failed extra run, although that run leaves no work missing.
         """
         work = self.work(now_ms)
         return slot_ms in work or (not work.open_slots and slot_ms == self.last_error_slot_ms())
 
     def latest_slot_ms(self, now_ms: int) -> int | None:
-        """Return the latest missing slot that was not cancelled. `rerun` uses it if its caller names no slot."""
+        """Return the latest open slot or removable range end that was not cancelled. It is the default of `rerun`."""
         slots = {*self.open_slots(now_ms), *ranges.removable_ends(self.state)}
         return max(slots - self.cancelled_slots(), default=None)
 
@@ -135,7 +135,7 @@ class Review(NamedTuple):
         return self.failures[-1].original_ms
 
     def slot_of_last_failed_rerun_ms(self) -> int:
-        """Return the slot whose rerun failed last, or `MIN_TIME_MS` if none did. Cancelled reruns do not count.
+        """Return the slot whose rerun failed last, or `MIN_TIME_MS` if none is kept. Cancelled reruns do not count.
 
         A repair begins after this slot and wraps around, so that slots which keep failing do not block the others.
         """

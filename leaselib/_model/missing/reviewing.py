@@ -29,7 +29,7 @@ REVIEWED_RUNS = 100
 def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
     """Return the requests for the runs that `review` needs: those of ended reruns, and the failures in the record.
 
-    In two cases, also read the latest `searched_runs` of the history, because only the history shows a success:
+    In two cases, the latest `searched_runs` of the history may be needed too, because only the history shows a success:
 
     - The job has failures and has had a manual run. Another run, older or newer than a failure, may have done its work.
     - The function may lack `ctx`. All its calls then do the same work, so a success makes up for earlier slots.

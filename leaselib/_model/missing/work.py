@@ -40,7 +40,7 @@ class MissingWork:
 
     Attributes:
         open_slots: The slots of the failures in the record that still need a rerun, from `Review.open_slots`.
-        ranges: The stored ranges of consecutive slots that were lost, or whose failed runs have left the history.
+        ranges: The stored ranges of consecutive slots that were lost, or that `old_failures` has moved there.
         failures: The open slots that are in none of those ranges, oldest first.
     """
 

@@ -4,8 +4,8 @@
 | --- | --- | --- |
 | `all` | not removed | 0 |
 | `code` | not removed and not stored | 0 |
-| `failed` | not removed, and the run that ended last did not succeed | 0 |
-| `lost` | not removed, with lost slots on record | when the last one was recorded |
+| `failed` | not removed, with the key `failed`, as after an unsuccessful run | 0 |
+| `lost` | not removed, with ranges of missing slots | roughly when a slot was last lost |
 | `paused` | not removed, paused and not resumed | the end of the pause, which may have passed |
 | `overdue` | not removed, with a due slot, and not paused indefinitely | when the job becomes overdue |
 | `due` | as in `overdue`, but only stored jobs, with one index per handler | when the slot can start |
