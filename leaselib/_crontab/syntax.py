@@ -1,6 +1,6 @@
 """The syntax of single lines in a crontab file, as in crontab(5).
 
-Errors and warnings quote only short fragments of a line, because a command or a variable's value may contain passwords.
+Messages should quote only short fragments of a line, because a command or a variable's value may contain passwords.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ PAGE_SIZE = 500
 
 
 class RunningJobs:
-    """Loads each running job once, to learn its heartbeat interval.
+    """Loads each running job, up to `PAGE_SIZE` of them, once to learn its heartbeat interval.
 
     If that interval is shorter than the poll's, the poll adopts it, because a takeover must start within two heartbeats
     of the lease's end.

@@ -1,7 +1,7 @@
 """Let the jobs that one transaction enqueues be stored in batches after its commit, instead of one by one.
 
 Each *item*, which is a job to store, gets an `on_commit` callback of its own, so Django alone decides what a rollback
-discards. After the commit, an item's callback also handles the adjacent items, whose callbacks then do nothing.
+discards. After the commit, an item's callback can also handle the adjacent items, whose callbacks then do nothing.
 
 Django empties its list of callbacks, `connection.run_on_commit`, before it calls them. So the items are linked into a
 chain while they are added. This module only reads Django's list.

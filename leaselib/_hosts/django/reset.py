@@ -2,7 +2,7 @@
 
 For example, a multi-tenant backend remembers on the connection which tenant or database role the handler has selected.
 A reset runs the object's constructor again. That also removes the query wrappers that monitoring packages have
-installed, so those must be restored. The time at which an attribute or wrapper was added shows whose it is:
+installed, so those must be restored. The owner of a wrapper is inferred from when it was added:
 
 | added | belongs to | after a reset |
 | --- | --- | --- |

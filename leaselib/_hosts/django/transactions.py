@@ -2,7 +2,7 @@
 
 A job that *follows* a transaction must not start before the commit, nor at all after a rollback. If the store is in
 the same database, the job can *join* the transaction, which means that it is written on Django's connection. Otherwise
-it is stored by an `on_commit` callback. `enqueue` and the stores make that choice, from the facts that are read here.
+it is normally stored by an `on_commit` callback. `enqueue` and the stores make that choice, from the facts read here.
 
 Some facts are in Django's undocumented attributes. If one is missing, `best_effort` warns once and skips its block.
 """
