@@ -1,7 +1,7 @@
 """The URL forms of the monitoring services that the `ping` option supports.
 
-A *check* is one monitor at such a service. Its URL yields templates for a run's start, success and failure. Services
-that can be self-hosted are recognized by their path rather than their host.
+A *check* is one monitor at such a service. Its URL yields a template for each event that the service supports.
+Sentry and Uptime Kuma can be self-hosted, so they are recognized by their path rather than their host.
 """
 
 from __future__ import annotations

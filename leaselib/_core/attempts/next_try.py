@@ -76,7 +76,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         outbox.send(Query(update, lambda *_: outbox.send(self), self.on_error, uses_entry_table=True))
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
-        """Retry, or give up after a permanent error. `error.job` is None if the store as a whole has failed."""
+        """Retry, or give up after a permanent error. An error without a `job` concerns the whole store."""
         shard, run = self._shard, self._run
         if error.job is None and not error.transient and self._first_rejection_ms is None:
             self._first_rejection_ms = now_ms
@@ -85,7 +85,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
                 shard.health.record_job_error(self._attempt.job, run.token, error, run.slot_ms)
             shard.outbox.delayed.push(self, now_ms + shard.timing.request_retry_ms)
             return
-        # Give up. The run ends as it would without `retry_later`, so a failure is listed as missing and alerted on.
+        # Give up. Unless a try is already stored, the run ends as it would without `retry_later`.
         shard.effects.warn(f"Cannot update the tries of job {run.job!r}. {error}")
         if self._wants_try:
             self._annotate("the store refused the next try")
