@@ -2,7 +2,7 @@
 
 The `overdue` index orders jobs by the time at which they become overdue (see `_model.rules.indexes`). Pausing a handler
 does not change its jobs' records, so any number of them can precede a job that really is overdue. If there are many,
-callers instead read all jobs in code, and the due jobs of the other handlers with `unpaused_due_queries`.
+callers instead read the jobs in code, and the due jobs of the other handlers with `unpaused_due_queries`.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ def advice_for(job: JobView, now: datetime) -> RerunAdvice:
 
 
 def advice_by_name(listing: JobListing, jobs: Iterable[DefinedJob]) -> dict[str, RerunAdvice]:
-    """Like `advice_for`, but without a `JobView`. Omit those for which a repair would make no call."""
+    """Return each job's advice, like `advice_for`. Omit the jobs for which a repair would make no call."""
     by_name = {job.state.job: job for job in jobs}
     return {
         name: "next-success" if _needs_only_next_success(listing, by_name[name]) else "rerun"
@@ -59,7 +59,7 @@ def advice_on_lost_slots(listing: JobListing) -> RerunAdvice | None:
 
 
 def success_covers_missed(job: JobView) -> bool:
-    """Return whether a job in code has `covers_missed`, or a stored job has that option from its handler."""
+    """Return whether a job has `covers_missed`. `job.covers_missed` shows that only for a job in code."""
     if job.handler is not None and any(version.options.get("covers_missed") for version in job.versions):
         return True
     return job.covers_missed
@@ -83,7 +83,7 @@ def _needs_only_next_success(listing: JobListing, job: DefinedJob) -> bool:
 
 
 def _runs_once_started(schedule: Schedule | None, now: datetime, *, is_paused: bool) -> bool:
-    """Return whether a job will run again as soon as an instance is running.
+    """Return whether a job is known to have a further slot, which will run once an instance is running.
 
     A job in code shows no next slot while no instance has it, so check its schedule instead. Advising a rerun would not
     help such a job, because the rerun would have to wait for an instance too.

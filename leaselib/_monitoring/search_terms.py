@@ -13,9 +13,10 @@ from typing import NamedTuple
 from leaselib._model import generated_names
 
 MIN_GENERATED_DIGITS = 7
-"""The shortest search that is compared with the digits of a name from `enqueue`, which is `HANDLER:` and 32 hex digits.
+"""The shortest search without a colon that is compared with the 32 hex digits in a name from `enqueue`.
 
-In a store with, say, 30,000 such names, a shorter search, such as a user's ID, would match some of them by chance.
+Such a name is `HANDLER:` and the digits. In a store with, say, 30,000 of them, a shorter search, such as a user's ID,
+would match some by chance.
 """
 _QUOTES = "\"'“”„‘’‚«»"
 _INVISIBLE = dict.fromkeys(map(ord, "\u200b\u200e\u200f\u202a\u202c\u2060\ufeff"))

@@ -4,7 +4,7 @@ A survey reads two sets of jobs:
 
 - The *roster* has the jobs that are read whatever their state. In a store with up to `SAMPLE_LIMIT` jobs, it has all of
   them, because a job that has failed and then succeeded may still need a rerun, and no index shows that. In a larger
-  store, the roster has the jobs in code and each handler's next jobs.
+  store, the roster has up to that many jobs in code, and each handler's next jobs.
 - The *flagged* jobs are those that an index or an instance shows to be in trouble, paused or running. A *flag* is the
   name of such a filter, for example `failed`.
 

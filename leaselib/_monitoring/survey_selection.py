@@ -88,10 +88,10 @@ def may_omit_recurring_jobs(listing: JobListing, total: JobCount, roster: set[st
     """Return whether a recurring job may exist outside `roster`.
 
     Such a job could have missing work that the survey overlooks. Its next success removes it from the `failed` index,
-    although the failed slot still needs a rerun.
+    although the failed slot may still need a rerun.
 
     The jobs are judged by their names, without being read. `enqueue` puts a checksum into the names that it generates,
-    so a name with that checksum is a one-off's. With more than `MAX_CHECKED_NAMES` jobs, the result is always True.
+    so a job with such a name is assumed to be a one-off. With more than `MAX_CHECKED_NAMES` jobs, the result is True.
     """
     # The names are read lazily, so reading stops at the first one outside the roster that lacks the checksum.
     names = listing.candidates([FindJobs("all")], MAX_CHECKED_NAMES)
@@ -104,7 +104,7 @@ def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:
 
     The summary shows some jobs in their own rows, and combines the others into one row per handler. The jobs with their
     own rows come first, because they are on the screen. Those that are likely to change soon follow. A job that does
-    not fit is still read again as soon as it gets or loses a flag, such as `running`.
+    not fit is normally still read again when it gets or loses a flag, such as `running`.
     """
     names = [row.name for row in summarize(survey, now, folds_one_offs=True) if isinstance(row, JobView)]
     for job in survey.jobs:

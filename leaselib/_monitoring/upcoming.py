@@ -40,7 +40,7 @@ def upcoming_runs(
 
     Args:
         listing: The store and its instances.
-        handler: List this handler's whole queue instead, including the jobs that are due or wait for its pause to end.
+        handler: List this handler's queue instead, including the jobs that are due or wait for its pause to end.
         after_ms: Omit the jobs whose next run is before this time.
         offset: The number of runs to skip. The cost grows with it.
         limit: The maximum number of runs to return.
