@@ -49,7 +49,7 @@ class DueJobs:
     def _retry_unloadable_jobs(self, now_ms: int) -> None:
         """End the backoffs that have expired, and all of them after an outage.
 
-        A job gets a backoff if it could not be loaded. The scans skip the job until its backoff ends.
+        A job that could not be loaded can get a backoff. The scans skip the job until its backoff ends.
         """
         instance = self._instance
         recovery_ms = max(shard.health.recovered_ms or 0 for shard in instance.shards)

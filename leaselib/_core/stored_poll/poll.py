@@ -2,7 +2,7 @@
 
 The instance periodically sends a batch of queries, which is called a *round*. It asks for the due jobs, the paused
 handlers and the jobs with a dead run. If needed, it also asks for the running jobs. After the store's clock was set
-back, each round also loads some waiting jobs to correct their due times, which is called a *rewind*.
+back, the next rounds also load the waiting jobs to correct their due times, which is called a *rewind*.
 
 A *scan* loads about as many due jobs of one handler as can start soon. If more are due, it continues between rounds.
 
@@ -25,7 +25,7 @@ _DEFAULT_INTERVAL_MS = Timing.stored_poll_interval_ms
 
 
 class StoredJobPoll(InstancePoll[FoundJobs]):
-    """Sends a round at least once per heartbeat, because a takeover must start within two heartbeats of a lease's end.
+    """Sends rounds at most about a heartbeat apart, as a takeover must start within two heartbeats of a lease's end.
 
     `start_round` has the other modules queue their queries. This object is itself the round's last request, which asks
     for the jobs with a dead run. Its response ends the round.
