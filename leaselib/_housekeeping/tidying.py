@@ -122,7 +122,7 @@ def _has_lost_all_registrants(job: DefinedJob) -> bool:
 
 
 def _obsolete_registrations(job: DefinedJob, fleet: Fleet, now_ms: int) -> list[str]:
-    """Return the keys of obsolete registrations. Keep the newest, and keep all while no instance has the job."""
+    """Return the keys of obsolete registrations. Keep the newest, or all if no running instance has the job."""
     keys = [key for key in job.state.metadata if key.startswith(REGISTRATION_KEY_PREFIX)]
     if len(keys) == 1 or not job.running_instances:
         return []

@@ -1,7 +1,7 @@
 """Stored records, store requests and the lease rules. This package performs no I/O.
 
-The glossary in `docs/architecture.md` lists the terms that this package shares with others, and the module that defines
-each.
+The glossary in `docs/architecture.md` lists the main terms that this package shares with others, and the module that
+defines each.
 
 These types hold a job and its runs, here and in the layers above:
 

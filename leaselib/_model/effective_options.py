@@ -4,15 +4,15 @@ A stored job takes each option from the first of these places that sets it:
 
 1. Its own definition, even if the value is None.
 2. Its handler.
-3. Its handler's scheduler. But the scheduler's `max_late` and `catch_up` do not limit how late a one-off may run.
+3. Its handler's scheduler. But a one-off runs however late it is, unless it or its handler sets a limit.
 4. The defaults, which are stored nowhere.
 
 Two options are called *limits*, because they limit how late a slot may start: `max_late` and, mainly after downtime,
 `catch_up`. `max_late` also caps the *jitter*, the random delay before a claim.
 
-Each instance publishes the options of its handlers in its presence report, merged with those of its scheduler. A job in
-code has its options in its registration. Stored definitions have durations in seconds. Reports and registrations have
-them in milliseconds, under keys ending in `_ms`.
+Each instance publishes most options of its handlers in its presence report, merged with those of its scheduler. A job
+in code has them in its registration. Stored definitions have durations in seconds. Reports and registrations have
+durations in milliseconds, under keys ending in `_ms`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DEFAULT_MAX_ATTEMPTS = 3
 DEFAULT_JITTER_MS = 1_000
 LIMIT_OPTIONS = {"max_late", "catch_up"}
 RECURRING_PREFIX = "recurring_"
-"""In a report, this prefix marks a limit that was set on the scheduler. Only recurring jobs must start within it."""
+"""In a report, this prefix marks a limit that was set on the scheduler. It normally binds only recurring jobs."""
 
 
 class StoredJobOptions(NamedTuple):

@@ -11,7 +11,8 @@ as enqueued ones, for example to free a full store. There are therefore two test
 
 - `split` is the loose test, for display. It requires the checksum only if the digits look like a UUID, because such a
   name is probably a user's own.
-- `was_enqueued` is the strict test, for deletions. It requires the checksum unless release 1.1 or older stored the job.
+- `was_enqueued` is the strict test, for deletions. The name must pass `split`, and must also have the checksum unless
+  release 1.1 or older stored the job.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def shorten(name: str) -> str:
 
 
 def was_enqueued(state: JobState) -> bool:
-    """Return whether `enqueue` has named a stored job. A job that release 1.1 stored needs no checksum."""
+    """Return whether `enqueue` has named a stored job. A job that release 1.1 stored normally needs no checksum."""
     parts, facts = split(state.job), state.facts
     if parts is None or facts.handler is None or facts.version is None:
         return False

@@ -1,7 +1,7 @@
 """What `ctx.retry_later()` stores in a job's record. These functions do no I/O.
 
-A *try* is one run of a stored one-off. A failed run is never started again. Instead, its instance gives the job a new
-due time just before it reports the failure.
+A *try* is one scheduled run of a stored one-off. A failed run is never started again. Instead, its instance gives the
+job a new due time just before it reports the failure.
 
 Suppose that a one-off for 09:00 fails, and its next try is due at 09:05. The job's definition still says 09:00, so
 repeating the application's own `put_job` changes nothing. Like every run of a stored job, the run of 09:05 keeps a copy

@@ -3,9 +3,11 @@
     slots       :10   :15   :20        :25
     run of :10  ...waits for a thread [=====]
 
-Here the run of :10 starts late, so :15 and :20 are its backlog. They wait briefly for the run to end (see
-`planner.held_until_ms`), and are given up if it takes longer. If each slot of the job needs its own call (see `kinds`),
-they count as lost instead of skipped, because no run was in their way when they came due. :25 is an ordinary overlap.
+Here the run of :10 starts late, so :15 and :20 are its backlog. With `overlap="skip"`, they wait briefly for the run to
+end (see `planner.held_until_ms`), and are given up if it takes longer. If each slot of the job needs its own call (see
+`kinds`), they count as lost instead of skipped, because no run was in their way when they came due.
+
+The slot :25 is an ordinary overlap.
 """
 
 from __future__ import annotations

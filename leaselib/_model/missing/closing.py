@@ -77,7 +77,7 @@ def _listed_failures(state: JobState, runs: Mapping[int, RunRecord]) -> list[_Fa
 
 
 def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list[_Failure]:
-    """Omit a failed rerun if an earlier failure, or a stored range of missing slots, already lists its slot.
+    """Omit a failed rerun if an earlier uncancelled failure, or a range of missing slots, already lists its slot.
 
     The list of failures has a size limit, so repeated reruns of one slot could otherwise push other slots off it. But
     always keep the newest failed rerun, and a cancelled rerun that is the last failure of its slot.
@@ -91,7 +91,7 @@ def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list
         if not failure.is_rerun:
             is_needed = True
         elif failure.run_ms == newest_rerun_ms:
-            # The newest failed rerun has the job's latest error. It also tells the next repair after which slot to
+            # The newest failed rerun may have the job's latest error. It also tells the next repair after which slot to
             # begin. See `Review.slot_of_last_failed_rerun_ms`.
             is_needed = True
         elif run is not None and run.was_cancelled and failure == last_try_of[slot_ms]:

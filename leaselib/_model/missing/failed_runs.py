@@ -15,7 +15,7 @@ from leaselib.schedules import At
 
 
 def counts_as_failed(state: JobState) -> bool:
-    """Return whether a run has failed, with no success since for its slot or a later one.
+    """Return whether a run has failed, and no success, dismissal or later try has cleared that state since.
 
     A stored job also counts as failed if its last slot was lost, as when a one-off is missed.
     """
@@ -90,7 +90,7 @@ def _failures_of_slots(failures: list[RunRecord]) -> list[RunRecord]:
 
 
 def missed_last_slot_ms(state: JobState, now_ms: int) -> int | None:
-    """Return a schedule's last slot, such as a one-off's time, if it can no longer start and no run has followed it."""
+    """Return a schedule's last slot, such as a one-off's time, if it is missed or overdue and no run has followed."""
     facts = state.facts
     skip, schedule = facts.last_skip, schedule_of(state)
     if facts.due_ms is None and skip is not None and skip.reason == "missed":

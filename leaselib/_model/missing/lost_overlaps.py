@@ -1,12 +1,12 @@
 """Find a slot that the store has recorded as an ordinary overlap, but that must be listed as lost.
 
 Normally, a slot that a run of the same job blocks is skipped on purpose. For a job whose slots each need their own call
-(see `kinds.py`), there are two exceptions, in which the slot is lost:
+(see `kinds.py`), this module finds two exceptions, in which the slot is lost:
 
 - The blocking run started so late that the slot was already due (see `backlog.py`).
 - The blocking run is outside its scheduled time, as a rerun is, and has *displaced* the slot (see `displaced.py`).
 
-The store records the last refused slot as an overlap in all cases, and an instance corrects that afterwards.
+The store records the last refused slot as an overlap in both cases, and an instance corrects that afterwards.
 """
 
 from __future__ import annotations
