@@ -26,7 +26,7 @@ def first_slot_ms(key: object, interval_ms: int, not_before_ms: int) -> int:
 def _encode_key(key: object) -> bytes:
     """Encode a key as its text, so that an ID gives the same slots whether it comes from a URL or from a database.
 
-    Do not call `str()` on a str or an int. For an enum that inherits from one, the result depends on the version of
+    Do not call `str()` on a str or an int. For an enum that inherits from one, the result can depend on the version of
     Python, whereas this function encodes the enum's value.
     """
     if isinstance(key, str) and key:

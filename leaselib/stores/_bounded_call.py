@@ -63,7 +63,7 @@ class Call(Generic[T]):
         try:
             threads.spawn(thread_name, self._run)
         except RuntimeError:
-            # No thread can start during interpreter shutdown. Call without a deadline, so runs can be handed over.
+            # Python may refuse new threads during shutdown. Call without a deadline, so runs can be handed over.
             self._run()
 
     def is_reusable(self) -> bool:

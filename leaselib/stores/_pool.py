@@ -1,12 +1,12 @@
 """The pool of connections for direct calls to a store: those of `Store` methods, such as `put_job`.
 
-If all connections are in use, calls wait in a queue. With 16 threads on four connections, the queue alone would make
-every round trip four times as long. So when a read-only call gets a connection, it adds the requests of the waiting
+If all connections are in use, calls wait in a queue. With 16 busy threads on four connections, the queue alone would
+make each call about four times as slow. So when a read-only call gets a connection, it adds the requests of waiting
 read-only calls to its own batch. Those calls are its *passengers*. A call that writes is never a passenger: if its
 sender were interrupted, nobody would know whether the write had been executed.
 
 The pool has no mutex. A signal handler could interrupt the thread that holds it, and a mutex created before gevent's
-patching would block every greenlet. Instead, each change to the shared state is one atomic operation on a list or dict.
+patching could block every greenlet. Instead, the pool relies on atomic operations, such as `list.pop`.
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ class PostgresConfig:
         )
 
     def has_same_login_as(self, info: ConnectionInfo, role: str | None) -> bool:
-        """Return whether an open connection certainly reaches the store's database with the store's user and role.
+        """Return whether an open connection matches the store's host, port, database, user and role.
 
         The URL must name the connection's host, database and user. The port may also be `PGPORT` or the default.
         """

@@ -17,8 +17,8 @@ An existing database receives an edit only when `VERSION` increases. To change w
 An upgrade drops no function: an instance that was overlooked in a deploy must still be able to finish its runs, which
 would otherwise start again.
 
-PostgreSQL stores a function's body with its comments, and an upgraded schema must equal a new one. So a comment inside
-a body can change only with `VERSION`. The comments above a function can change at any time.
+PostgreSQL stores a function's body with its comments, and an upgraded schema must have the same bodies as a new one. So
+a comment inside a body can change only with `VERSION`. The comments above a function can change at any time.
 """
 
 from __future__ import annotations
