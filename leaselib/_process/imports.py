@@ -17,12 +17,12 @@ _TRACEBACK_MODULES = ("_colorize", "_suggestions", "ast", "tokenize", "unicodeda
 def load_traceback_modules() -> None:
     """Import now what `traceback` would import when the first handler fails.
 
-    If the process forked during that later import, the child would inherit the import's lock and wait for it forever.
+    If the process forked during that later import, the child could inherit the import's lock and wait for it forever.
     """
     for name in _TRACEBACK_MODULES:
         with suppress(ImportError):  # Not every version of Python has all of them.
             import_module(name)
-    # In Python 3.15, the first use of a lazy import takes the import lock even if the module is loaded. Use them now.
+    # Resolve the lazy imports of `traceback` too. In Python 3.15, that takes the import lock even for a loaded module.
     traceback.format_exception(Exception())
 
 

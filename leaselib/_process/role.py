@@ -157,8 +157,8 @@ def is_called_by_handler() -> bool:
         return True
     if not thread.daemon or is_foreign_thread(thread):
         return False
-    # Python does not record who started a thread, but a handler's threads inherit its daemon flag. So guess that any
-    # daemon thread belongs to a handler while some handler is running.
+    # Python does not record who started a thread, but a handler's threads inherit its daemon flag. So guess that this
+    # daemon thread belongs to a handler if any handler is running.
     return any(_HANDLER_CALL in map(function_of, thread_stack(other)) for other in threading.enumerate())
 
 

@@ -57,8 +57,8 @@ class NewOneOff(Put):
         """Return the change that creates the job. It is called again if a write has to be retried."""
         if state.metadata:
             # The name is new, so this record comes from an earlier write of this call, whose response was lost.
-            # `Put.plan` does not get here if the job is still as it was written. So somebody has edited or deleted the
-            # job since, and another write would undo that.
+            # `Put.plan` does not get here if the job is still as it was written. So the job has changed since, as by
+            # an edit or a deletion, and another write would undo that.
             return None
         self.schedule = At(from_ms(now_ms + self.delay_ms))
         self._definition = self._definition._replace(schedule=self.schedule.describe())
@@ -69,7 +69,7 @@ class NewOneOff(Put):
 def _serial_numbers(_process_id: int) -> Iterator[int]:
     """Return a process's counter for job names.
 
-    Displays shorten a generated name to this number. It begins at random, so that forked workers' jobs look different.
+    The counter begins at random, so that the names of forked workers' jobs differ even when shortened for display.
     """
     return itertools.count(round(randomness.SYSTEM.uniform(0, 2**31)))
 

@@ -1,7 +1,7 @@
 """Keep `ctx.retry_later()` from running a one-off again after its run was cancelled.
 
 When such a run fails, its runner first stores a new due time, the next *try*, and then ends the run. A cancellation can
-arrive just before or between those two requests. The job would then run again, although the cancellation succeeded.
+arrive just before or between those two requests. The job could then run again, although the cancellation succeeded.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Warn if a job is stored on another connection during a Django transaction, so that it can start before the commit."""
+"""Warn if a job is stored on another connection during a Django transaction, and so can start before the commit."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _warn_once(handler: str, *, can_join: bool) -> None:
 
 
 def warn_about_other_databases(followed: str | None) -> None:
-    """Warn, once for each database, about open transactions other than `followed`, whose commit `enqueue` awaits."""
+    """Warn, once for each database, about other open transactions. `enqueue` waits only for that of `followed`."""
     for alias in transactions.aliases_in_transaction():
         if followed is not None and transactions.usually_end_together(alias, followed):
             continue

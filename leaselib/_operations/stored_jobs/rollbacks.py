@@ -1,7 +1,7 @@
 """Delete the jobs that a Django `TestCase` has enqueued, once their transaction has been rolled back.
 
 A `TestCase` never commits, so its jobs are stored at once. Django has no hook for a rollback, but it then drops the
-`on_commit` callbacks. So each job adds a sentinel callback, and the scheduler's next call checks whether it is gone.
+`on_commit` callbacks. So each job adds a sentinel callback, and each use of `Scheduler.store` checks if it is gone.
 """
 
 from __future__ import annotations
