@@ -1,7 +1,7 @@
 """Say why the store is unavailable, without quoting its error.
 
-A store's error names hosts and users. The error of a custom store or a credential provider may even contain a password.
-So the page shows only the sentences below, and the error itself goes to the log.
+A store's error can name hosts and users. The error of a custom store or a credential provider may even contain a
+password. So the page shows only the sentences below, and the error itself goes to the log.
 """
 
 from __future__ import annotations

@@ -25,9 +25,10 @@ MAX_NAMED_JOBS = 20
 
 
 def advise_on_failed_slots(job: str, *, is_only_job: bool = False, handler: str | None = None) -> str:
-    """Return advice that suggests one command to repair failed slots, and one to dismiss the failed slots of `job`.
+    """Return advice with two commands: one repairs failed slots, and the other dismisses the failed slots of `job`.
 
-    The repair selects `job` if `is_only_job` says that no other job needs one, or else `handler`, or else all jobs.
+    By default, the first command repairs all jobs. `handler` limits it to that handler's jobs. `is_only_job` limits it
+    to `job`, and means that no other job needs a rerun.
 
     A dismissal of all jobs could drop work that the output does not show, so it is never suggested.
     """
@@ -42,10 +43,10 @@ def print_failed_slots(
     stored_jobs: Sequence[str] = (),
     handler: str | None = None,
 ) -> None:
-    """Print a line for each job with failed slots, and then suggest commands if any job needs a rerun.
+    """Print a line for each of the first jobs in `failed_slots`. Then suggest commands if any job needs a rerun.
 
-    `stored_jobs` names stored jobs that need a rerun. They get no line unless they are also in `failed_slots`, but the
-    first of them is the example in the suggested commands.
+    `stored_jobs` names stored jobs that need a rerun, which may be absent from `failed_slots`. The suggested `dismiss`
+    command uses the first of them as its example.
     """
     jobs = sorted(failed_slots)
     for job in jobs[:MAX_NAMED_JOBS]:

@@ -59,7 +59,7 @@ GROUP_EXPLANATIONS = {
     Status.NO_INSTANCE: Condition.NO_INSTANCE,
     Status.PAUSED: Condition.HANDLER_PAUSED,
 }
-"""For each status, the key of its explanation in the result of `describe_conditions`.
+"""For each of these statuses, the key of its explanation in the result of `describe_conditions`.
 
 A handler's row groups its jobs by status. The explanation of a group's first job stands for the whole group.
 """
@@ -83,8 +83,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     if snapshot.counts["all"].value and not fleet.running:
         fields["online"] += f". {remedies.advise_store_check()}"
     # Show the advice for hung calls or else that for blocked jobs, but not both, because each explains a restart. A
-    # call is hung if it keeps running after `max_runtime` or a cancellation. A job is blocked by a long run, which may
-    # only be slow.
+    # call is hung if it is still running one lease after `max_runtime` or a cancellation. A job is blocked by a long
+    # run, which may only be slow.
     if instances := instances_to_restart(fleet):
         fields["restart"] = f"needed to end the hung calls. {remedies.advise_restart(instances, names_command=False)}"
     elif snapshot.counts["blocked"].value:

@@ -61,7 +61,7 @@ def _exit_at_lease_deadline(exiting: threading.Event) -> None:
     """Once the main thread has ended, force the exit if other threads delay it past a cut-off handler's deadline."""
     exiting.wait()
     clock.sleep(shutdown.POOL_TASK_WAIT_MS / 1000)  # Idle pools close in this time.
-    while pool_threads() or serving_threads():  # The application's non-daemon threads, for which Python waits.
+    while pool_threads() or serving_threads():  # Python waits for the application's pools and non-daemon threads.
         for job, deadline_ms in shutdown.cut_off_jobs():  # After the deadline, another instance can take the run over.
             if deadline_ms <= clock.SYSTEM.boot_ms():
                 _exit_now(f"Exiting without waiting for threads and pools, because they keep job {job!r} running.")
@@ -74,7 +74,7 @@ def _exit_now(message: str | None = None) -> NoReturn:
             print_error(message)
             sys.stdout.flush()
     finally:
-        # Kill the children, such as those of a process pool, which would otherwise continue the handler's work.
+        # Kill the children of `multiprocessing`, such as a process pool's, which could continue the handler's work.
         for child in import_module("multiprocessing").active_children():
             child.kill()
         os._exit(ExitCode.FAILURE)
