@@ -3,7 +3,7 @@
 Threads that share a connection send their requests one after another. So they would all read the job before any of them
 writes it, and all writes but one would fail. To avoid that, they wait in a queue, and retry one at a time.
 
-A job has one queue for each of the store's connections, and arriving threads are spread evenly over these queues. A
+A job has one queue for each of the store's connections, and arriving threads are spread over these queues. A
 single queue would be slower if other processes compete too, because its one active thread would leave the store idle
 while it sleeps after a conflict. The queues only reduce conflicts: the store still checks each write.
 """

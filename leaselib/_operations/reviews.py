@@ -26,7 +26,10 @@ def read_review(store: Storage, state: JobState, timeout: float, connection: Any
 def read_reviews(
     store: Storage, states: Sequence[JobState], searched_runs: int, timeout: float, connection: Any = None
 ) -> list[Review]:
-    """Return which slots of each job need a rerun, with one batch of reads. Ignore malformed runs."""
+    """Return which slots of each job need a rerun, with one batch of reads.
+
+    Ignore malformed runs. With a `connection`, raise their error instead.
+    """
     reads = [reviewing.reads(state, searched_runs) for state in states]
     requests = list(chain(*reads))
     responses = map(unless_malformed, send(store, requests, timeout, connection) if requests else ())

@@ -99,7 +99,11 @@ class Review(NamedTuple):
         return texts.describe(work.ranges, work.failures)
 
     def cancelled_slots(self) -> set[int]:
-        """Return the slots whose last failure was a cancellation. Such a slot is rerun only if a caller names it."""
+        """Return the slots whose last failure was a cancellation.
+
+        A repair omits them. `rerun` without a slot prefers other slots, but can fall back on a cancelled one. See
+        `last_error_slot_ms`.
+        """
         slots = {span.first_ms for span in self.state.facts.missing_ranges if span.reason == CANCELLED}
         for run in self.failures:  # The oldest comes first, so a slot's last failure decides.
             if run.was_cancelled:

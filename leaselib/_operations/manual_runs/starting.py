@@ -1,7 +1,7 @@
 """Prepare for a manual run: an instance must have the job, and no other run may be in the way.
 
-A dead run is in the way too. So the caller first asks an instance to take that run over, or *continue* it, and waits.
-If the job is a one-off, a dead run makes the caller refuse the manual run instead.
+A dead run is in the way too. So the caller first asks an instance to *continue* that run, which means taking it over,
+and waits. If the dead run is a one-off's, `run_now` and `rerun` refuse the manual run instead.
 """
 
 from __future__ import annotations

@@ -42,7 +42,8 @@ MAX_POLLED_JOBS = 500
 """How many jobs a poll reads. Only a repair's first and last polls read all jobs, because doing so in every poll would
 make the cost grow with the square of their number."""
 LONG_RUN_MS = 10_000
-"""How long a repair waits for a run before it reports the wait. It also limits the wait for a dead run to be ended."""
+"""How long a repair waits for a run before it reports the wait. Until this long after its start, a repair also
+waits for a dead run to be ended, even if `wait_s` has passed."""
 
 
 @dataclass

@@ -1,6 +1,6 @@
 """Stop a repair by dropping its queued reruns.
 
-Their slots stay listed as missing. A `rerun` command that is waiting for those reruns notices the drop, and ends.
+Their slots stay listed as missing. A `rerun` command that waits for those reruns normally notices the drop, and ends.
 """
 
 from __future__ import annotations

@@ -36,6 +36,7 @@ class Deletion:
         if change is not None:
             # Slots that are due but have not started will now never run, and the warning should name those that are
             # lost. A pause records such slots too, so compute what a pause would record, and apply that to a copy.
+            # Like a pause, this omits a slot that may only be waiting out its jitter.
             settled = self._settler.before_pause(Change({}, {}), state, now_ms).change
             self._missing_work[state.job] = self._describe_listed_slots(with_changes(state, settled.changes), now_ms)
         return change
