@@ -12,7 +12,8 @@ forked child from inheriting the open file. `_transactions` uses the application
 the job indexes, and `_diagnostics` checks the file.
 
 An application may copy the file, as for a backup. On Linux, `_pins` keeps that from corrupting the database. If the
-application also has tables in the file, `_checkpointer` moves recent commits into the file, so that a copy has them.
+application also has tables in the file, `_checkpointer` moves recent commits into the file, so that a copy usually has
+them.
 """
 
 from leaselib.stores.sqlite._store import SQLiteStore

@@ -2,10 +2,10 @@
 -- These functions send no commands. They update the snapshot's tables in place.
 --
 -- This file mirrors leaselib._model.rules, which explains the rules, mostly in `claims` and under the same names.
--- A stored time beyond `horizon` means that the server's clock was set back, so the checks ignore such times.
+-- If a past event has a time beyond `horizon`, the server's clock was set back. Most checks ignore such a time.
 
 local MAX_SAFE_INTEGER = 2 ^ 53
--- The refusals that are recorded as a skipped slot, unless `must_wait` applies.
+-- The refusals that can be recorded as a skipped slot. See `must_wait` and `record_skip` for exceptions.
 local SKIP_OUTCOMES = { overlap = true, superseded = true, late = true, repeated = true, paused = true }
 -- The refusals that do not move the job's due time.
 local STILL_DUE_OUTCOMES = { early = true, late = true, gone = true, rescheduled = true }
@@ -283,8 +283,8 @@ local function find_superseded(running, started, request)
       if started and supersedes(started, run, request) then superseded[#superseded + 1] = run end
     end
   end
-  -- Runs beyond MAX_RUNNING count as live, and would block a job with overlap 'skip' for ever. So even a refused claim
-  -- ends all the dead runs that it has inspected.
+  -- Runs beyond MAX_RUNNING count as live, and would block a job with overlap 'skip' for ever. So if there are such
+  -- runs, even a refused claim ends all the dead runs that it has inspected.
   if #running > MAX_RUNNING and #superseded == 0 then return dead end
   return superseded
 end

@@ -93,7 +93,7 @@ local function load_claim(runs_key, slots_key, request)
   local snapshot = {
     job = job,
     metadata = job.metadata,
-    -- Whether index_shortcuts.lua applies. This is evaluated here, because the decision modifies the metadata.
+    -- Whether `index_plain_start` may apply. This is evaluated here, because the decision modifies the metadata.
     has_plain_entries = has_plain_entries(job),
     ranges = trimmed_ranges(job.metadata, job.watermark),
     run = run, -- The claimed run, if it exists.

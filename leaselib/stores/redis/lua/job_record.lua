@@ -46,7 +46,7 @@ local function load_job(runs_key, field)
   return job, run_text
 end
 
--- Return whether listings include the job. They omit a removed job, and one without runs that no late claim needs.
+-- Return whether listings include the job. They omit a removed job, and one without runs that is `forgettable`.
 local function is_listed(job)
   if job.metadata.removed then return false end
   return job.count > 0 or not forgettable(job.fence, job.watermark, job.metadata)

@@ -53,8 +53,8 @@ function operations.purge(runs_key, slots_key, force)
   for _, slot in ipairs(purged) do record_trimmed(ranges, slot) end
 
   local unlisted = #kept_fields == 0 and forgettable(fence, ranges[#ranges], metadata)
-  -- A job that nothing needs any more is deleted entirely. `metadata.keep` says how late a claim may arrive. Older
-  -- releases did not store it, and without it the job has to stay, so that its watermark refuses late claims.
+  -- A job that nothing needs any more is deleted entirely. `metadata.keep` says how late a claim may arrive. Without
+  -- that key, the job has to stay, so that its watermark refuses late claims.
   local is_deleted = unlisted and metadata.keep
   if is_deleted then
     call('DEL', runs_key, slots_key)

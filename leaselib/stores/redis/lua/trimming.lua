@@ -6,8 +6,8 @@
 -- `ranges` is a flat, sorted list of up to two inclusive ranges: { first, last } or { first, last, first, last }.
 -- Its last number is the watermark, the highest slot that was ever deleted. The metadata stores it as `ran`.
 
--- Return the ranges, extended to the watermark. A trim can raise the watermark without storing the ranges, and older
--- leaselib releases always do so.
+-- Return the ranges, extended to the watermark. A trim can raise the watermark without storing the ranges, and the
+-- first release never stored them.
 local function trimmed_ranges(metadata, watermark)
   local ranges = { unpack(metadata.ran or {}) }
   if not watermark then return ranges end
