@@ -123,7 +123,7 @@ class Guard:
         """Return once all processes of the command are gone.
 
         Detached processes, such as daemons, may remain if the command exits by itself. If the command is terminated or
-        its deadline passes, they are ended too.
+        its deadline passes, they are ended too, provided that the guard can find them.
         """
         cause: Cause = "exited"
         while group.process.returncode is None:

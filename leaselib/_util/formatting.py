@@ -41,7 +41,7 @@ def format_duration(seconds: float) -> str:
     for unit, unit_s in _LARGE_UNITS_S.items():
         if seconds >= 2 * unit_s:
             return f"{int(seconds // unit_s)} {unit}"
-    if seconds < 9.95:  # Larger values would be rounded to "10.0 s".
+    if seconds < 9.95:  # A value such as 9.96 would be rounded to "10.0 s".
         return f"{max(seconds, 0.0):.1f} s"
     return f"{int(seconds)} s"
 
