@@ -3,7 +3,8 @@
 The server cannot simply be asked, because `ACL DRYRUN` and `ACL GETUSER` need an administrator's permissions.
 
 A probe may fail for another reason than a permission, such as a wrong argument, a key on another node or a full server.
-The server checks permissions before all of those, so such an error shows that the command is permitted.
+The server checks permissions before all of those, so such an error shows that the command is permitted. However, it
+rejects a command with too few arguments before it checks permissions, so each probe must have the required arguments.
 """
 
 from __future__ import annotations

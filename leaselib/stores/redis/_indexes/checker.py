@@ -1,14 +1,17 @@
 """Check jobs' index entries against the jobs' own keys, and rewrite the wrong entries.
 
-An *entry* is a job's time in one index. A *search* (`reader`) answers `FindJobs` requests from the indexes, and first
-has this module check the *suspects*, which are the jobs whose entries may be wrong. If an entry cannot be rewritten, as
-for a read-only user, the check records a *correction*, which that search applies to its answer in memory.
+An *entry* is a job's time in one index, such as the time at which it is due. Before `reader` answers `FindJobs`
+requests from the indexes, it has this module check the *suspects*, which are the jobs whose entries may be wrong.
 
-A check reads a job's *stored* entries, inspects the job to derive its *expected* entries, and compares the two. A
-single server rewrites them atomically. A sharded store cannot, and relies on two things that `upkeep` maintains:
+A check reads a job's *stored* entries, inspects the job to derive its *expected* entries, and rewrites the stored ones
+if they differ. If it cannot rewrite them, as for a read-only user, it records a *correction*, which `reader` applies to
+its answer in memory.
 
-- A job's *stamp* is a random value that each write of its entries replaces. A rewrite is refused if it has changed.
-- A *mark* makes a job a suspect. A rewrite removes the job's expired marks, which `Suspects.expired_tokens` names.
+A single server inspects a job and rewrites its entries atomically. A sharded store cannot, so it uses stamps and marks:
+
+- A job's *stamp* is a random value that each write of its entries replaces. A rewrite is refused if the stamp has
+  changed since the check read it.
+- A writer sets a *mark* to make a job a suspect (see `upkeep`). A rewrite removes the marks that are no longer needed.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from leaselib.stores.redis._indexes.suspects import Suspects
 JOBS_PER_CHECK = 1000
 """How many jobs are checked and repaired at a time.
 
-Release 0.1 wrote no entries, so the first search must check all jobs that it wrote. With batches, that search makes
+Release 0.1 wrote no entries, so the first search must check all jobs from that release. With batches, the search makes
 progress even if it times out.
 """
 
@@ -114,7 +117,7 @@ class EntryChecker:
         return [job for job in jobs if job not in self._findings.corrections.unavailable]
 
     def _needs_rewrite(self, job: str, stored: Entries) -> bool:
-        # `damaged` has the jobs that have an expired mark, or are not yet recorded as indexed. Such a job stays a
+        # `damaged` has the jobs that have a removable mark, or are not yet recorded as indexed. Such a job stays a
         # suspect until it is rewritten, so rewrite it even if its entries are right.
         return stored != self._findings.expected[job] or job in self._suspects.damaged
 

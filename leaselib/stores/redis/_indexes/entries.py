@@ -58,7 +58,8 @@ def store_entries(
     """Return the operation that stores a job's entries, and removes the job's marks that have the tokens in `marks`.
 
     A *mark* tells readers that the job's entries may be outdated. A writer sets one with its own token before it
-    changes the job (see `upkeep`). The marks with other tokens stay, because their writes may still be to come.
+    updates or deletes the job (see `upkeep`). Other writers' marks stay, because their writes may still be to come.
+    Storing the entries also removes the mark with an empty token, which stands for a finished change.
 
     If the stamp is no longer `read_stamp`, nothing is stored. `mark_on_conflict` then marks the job for a later check.
     """

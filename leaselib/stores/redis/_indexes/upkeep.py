@@ -3,7 +3,7 @@
 A job's *entries* are its times in the indexes, such as the time at which it is due. All indexes are on one *index
 node*, but a job can be on any node, so a client may die between changing a job and storing its entries. A *reader* is
 a client that searches the indexes (`FindJobs`). Readers therefore check jobs from two sorted sets on the index node,
-`marks` and `watched`, and repair their entries.
+`marks` and `watched`, and repair their entries. A job is normally in one of these sets before it changes.
 
 A metadata update, purge or deletion takes four steps:
 

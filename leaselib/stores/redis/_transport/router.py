@@ -21,7 +21,10 @@ from leaselib.stores.redis._transport.node import NodeConnection
 from leaselib.stores.redis._transport.topology import Node, Topology, announced_address
 
 MAX_SENDS = 5
-"""How many times a command is sent at most. It is resent only if the server replied that it did not execute it."""
+"""How many times a command is sent at most, not counting the retries during a migration.
+
+A command is resent only if the server replied that it did not execute it.
+"""
 MIGRATION_WAIT_S = 3.0
 """How long commands are retried while their hash slot is migrating. Retries use at most half of the remaining time."""
 SHARED_MIGRATION_WAIT_S = 0.2

@@ -26,7 +26,7 @@ $function$;
 --
 -- Pass 1 loads its snapshot without a lock, so a claim that is refused normally does not wait. If the snapshot turns
 -- out to be out of date, another claim has usually won the slot. So pass 2 also loads without a lock, to find that run.
--- The job is locked for all further passes after pass 2, or already after pass 1 if needs_job_lock_8 demands it.
+-- Later passes hold the job's lock. So does pass 2, if needs_job_lock_8 has demanded the lock in pass 1.
 -- Pass 4 is needed only if the job's row was created concurrently.
 --
 -- `p_has_waited` says that this request has already waited for the job's locks once. See lock_dead_run_8.
