@@ -32,9 +32,10 @@ class Event:
     """Something that happened to a run or an instance.
 
     The manual's page "Monitoring" says when each event is emitted. `lost` means that this instance lost a run's lease.
-    A lost slot is a `skip` with the reason `missed` (downtime), `late` (a slow claim) or `busy` (as when no thread was
-    free). A `skip` is `superseded` if a newer run had already started or the slot's own run has been deleted from the
-    history. It is `repeated` if an instance with different time zone data has already run the job for that local time.
+    A lost slot is a `skip` with the reason `missed` (downtime), `late` (usually a slow claim) or `busy` (as when no
+    thread was free). With `overlap="skip"`, a slot is `superseded` if a newer run has already started, or if the slot
+    may have had a run that was deleted from the history. A slot is `repeated` if an instance with different time zone
+    data has already started the job for that local time.
 
     Attributes:
         name: `start`, `success`, `failed`, `lost`, `interrupted`, `skip`, `rescheduled`, `overdue`, `blocked`,

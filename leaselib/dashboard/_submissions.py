@@ -41,5 +41,5 @@ class SubmissionMarker:
         Call this if the action has changed nothing, or is safe to repeat.
         """
         if self._has_id:
-            with suppress(StoreError):  # Do not hide the action's own error. A reloaded page has a new form ID.
+            with suppress(StoreError):  # Do not hide the action's own error. The user can still open a new form.
                 self._store.send_request(PutEntry(EntryKind.SUBMITTED_FORMS, self._name, ""), DEFAULT_TIMEOUT_S)

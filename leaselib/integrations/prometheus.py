@@ -34,8 +34,8 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
     - `leaselib_runs_lost_total` (`job_name`, `reason`): Leases that this instance lost.
     - `leaselib_runs_exhausted_total` (`job_name`): Runs that this instance closed because they had used up
       `max_attempts`.
-    - `leaselib_slots_skipped_total` (`job_name`, `reason`): Slots that did not run. A lost slot is counted by only one
-      instance. A skipped slot may be counted by several, so the sum over all instances can be too high.
+    - `leaselib_slots_skipped_total` (`job_name`, `reason`): Slots that did not run. A lost slot is normally counted by
+      one instance. A skipped slot may be counted by several, so the sum over all instances can be too high.
     - `leaselib_store_errors_total` (`reason`): Store problems, each counted when it begins.
     - `leaselib_store_call_seconds`: Summary of store request latency.
     - `leaselib_workers`, `leaselib_busy_workers`: This instance's `max_workers`, and how many of its threads are
