@@ -250,8 +250,8 @@ def purge(job: JobRecord, slots: tuple[int, ...], has_other_runs: bool, now_ms: 
     """Return the job after a purge of `slots`, which include all its ended runs, or None if it can be deleted."""
     job = record_trimmed(job, slots, purged=True)._replace(ended=0)
     job = update_metadata(job, {"failed": None, "failures": None})
-    # The record must stay while a late claim could repeat a purged slot. "keep" says how late a claim may be. Older
-    # releases do not store that key, and without it no time is known to be safe.
+    # The record must stay while a late claim could repeat a purged slot. "keep" says how late a claim may be. The
+    # earliest jobs lack that key, and without it no time is known to be safe.
     if has_other_runs or "keep" not in job.metadata or not forgettable(job, now_ms):
         return job
     return None
