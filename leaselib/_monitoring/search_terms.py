@@ -13,10 +13,10 @@ from typing import NamedTuple
 from leaselib._model import generated_names
 
 MIN_GENERATED_DIGITS = 7
-"""The shortest search without a colon that is compared with the 32 hex digits in a name from `enqueue`.
+"""The minimum length of a search that is compared with the digits in a generated job name.
 
-Such a name is `HANDLER:` and the digits. In a store with, say, 30,000 of them, a shorter search, such as a user's ID,
-would match some by chance.
+`enqueue` names a job `HANDLER:` followed by 32 hex digits. In a store with, say, 30,000 such jobs, a shorter search,
+such as a user's ID, would match some by chance. The minimum does not apply to a search that contains a colon.
 """
 _QUOTES = "\"'“”„‘’‚«»"
 _INVISIBLE = dict.fromkeys(map(ord, "\u200b\u200e\u200f\u202a\u202c\u2060\ufeff"))
