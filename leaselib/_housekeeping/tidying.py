@@ -34,7 +34,7 @@ RETENTION_MS = 600_000
 SILENT_INSTANCE_RETENTION_MS = 3_600_000
 """How long an instance that has stopped reporting keeps its registrations, because it may only be cut off."""
 CLEAN_UP_INTERVAL_MS = 3_600_000
-"""How often all jobs that are defined in code are examined while the running instances stay the same."""
+"""The interval between clean-ups of all jobs in code. A change in the running instances can cause an earlier one."""
 
 
 def clean_up(scan: Scan) -> None:
@@ -114,9 +114,10 @@ def _clean_up_jobs(scan: Scan, names: list[str]) -> None:
 
 
 def _has_lost_all_registrants(job: DefinedJob) -> bool:
-    """Return whether a job is still marked as defined, although no registration has a definition for it.
+    """Return whether a job's record has no definition left, although its flag `is_defined` is still true.
 
-    `job.dropped` misses this case. It examines the instances that had the job, and finds those through registrations.
+    The definitions are in the job's registrations. `job.dropped` misses this case, because it examines the instances
+    that had the job, and finds those through the same registrations.
     """
     return job.state.facts.is_defined and not job.versions
 
@@ -143,8 +144,9 @@ def _is_gone(instance: Instance, cutoff_ms: int) -> bool:
 
 
 def _delete_old_requests(scan: Scan) -> None:
-    """Dispose of the run requests that expired a while ago, because their callers did not wait for the result.
+    """Dispose of the run requests that expired more than `RETENTION_MS` ago.
 
+    A caller normally removes its own request, so these were left behind by callers that did not wait for the result.
     A queued request, such as that of a repair, never expires. An instance removes it after its run.
     """
     cutoff_ms = scan.now_ms - RETENTION_MS
