@@ -21,7 +21,8 @@ RETRY_DELAY_S = 1.0
 
 def migrate(session: Session, schema: str, deadline: Deadline, *, needs_confirmation: bool = False) -> None:
     """Apply the missing migrations. Retry after a lock conflict while the deadline allows a full attempt."""
-    # Each reply, even a lock error, can extend `deadline`. So the retries need a fixed deadline, or they might not end.
+    # Give the retries a fixed deadline, or they might never end. An instance's `deadline` can move later with each
+    # reply from the store (see `Deadline`), and a lock error is a reply too.
     retry_deadline = Deadline(deadline.left(), is_fixed=True)
     retrying = tenacity.Retrying(
         retry=tenacity.retry_if_exception(_is_lock_conflict),
@@ -63,7 +64,8 @@ def schema_command(config: PostgresConfig) -> str:
         url += f"?schema={config.schema}"
     if config.schema == "public":
         # Add a second option, because `_config` refuses `schema=public` alone, which usually comes from a Prisma URL.
-        # `create`, with any value, confirms that the tables belong in `public`. If the user has not confirmed that, add
-        # `namespace` instead. The printed SQL then upgrades existing tables, but refuses to create them.
+        # - If the user has confirmed that the tables belong in `public`, add `create=0`. Any value confirms that.
+        # - Otherwise, add `namespace`, which confirms nothing. The printed SQL then upgrades existing tables, but
+        #   refuses to create them.
         url += f"&namespace={quote(config.namespace)}" if config.needs_confirmation else "&create=0"
     return f"leaselib schema {shlex.quote(url)} --grant ROLE"
