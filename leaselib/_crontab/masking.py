@@ -20,7 +20,8 @@ from leaselib._notifications.alerts.masking import (
 _LOGIN = re.compile(rf"(?:://[^\s/:]*:(?!\d+/)|{BEFORE_REDIS_LOGIN})(?P<rest>\S+)")
 """Matches the text before a URL's password, as in `://ann:`, and captures what follows as `rest`.
 
-`rest` extends to the next space, because a password can contain `://` or `",`, which would otherwise seem to end a URL.
+`rest` extends to the next space. `alerts.masking` also ends a URL at `://` (the next URL) and at `",` (the end of a
+JSON string), but a password can contain those characters.
 """
 _PORT = re.compile(
     r"\w*://[^:]+:\d{1,5}/[^?@]*\?[\w-]+="  # postgresql://db:5432/shop?user=ann@example.com
@@ -29,7 +30,7 @@ _PORT = re.compile(
 """Matches the start of a URL that only seems to have a password, as in the two examples above.
 
 Its colon precedes a port, and its `@` belongs to the query or the path, so the text between them must not be masked.
-`alerts.masking` makes this exception only for web addresses.
+`_find_logins` drops such URLs from the results of `find_url_passwords`, which itself drops them only for web addresses.
 """
 
 _SHELL_WORD = re.compile(
