@@ -50,7 +50,7 @@ class CapacityCheck:
 
     def __init__(self, store: Store, *, sends_alerts: bool) -> None:
         self._store = store
-        # Programs that send alerts have their own entry. Otherwise, a warning that another program has only logged
+        # Programs that send alerts share a separate entry. Otherwise, a warning that another program has only logged
         # would count as given, and no alert would be sent.
         self._entry_name = "capacity-alert" if sends_alerts else "capacity-log"
         self._last_warning = LastWarning()

@@ -28,7 +28,7 @@ MAX_WATCHED_JOBS = 25
 Each survey rereads `READS_PER_REFRESH` cached jobs, the watched ones first. This is lower, so the others get a turn.
 """
 MAX_CHECKED_NAMES = 3_000
-"""How many job names `may_omit_recurring_jobs` checks. That costs a few round trips for every new roster."""
+"""The most job names that `may_omit_recurring_jobs` checks. That costs a few round trips for every new roster."""
 WAITING_COUNT_LIMIT = 1_000
 DISCOVERY_SAMPLE = 10
 """How many jobs `discover_handlers` reads from each index."""

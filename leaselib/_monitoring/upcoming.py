@@ -1,7 +1,7 @@
 """List the next run of each job in time order.
 
-For each handler, the store has an index named `due`, which lists the handler's stored jobs in that order. Jobs in code
-have no such index, so their records are read and sorted here.
+For each handler, the store has an index named `due`, which lists the handler's stored jobs by due time, or by the end
+of a pause if that is later. Jobs in code have no such index, so their records are read and sorted here.
 """
 
 from __future__ import annotations

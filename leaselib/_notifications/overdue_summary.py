@@ -16,7 +16,7 @@ class OverdueSummary:
     """Counts `overdue` events by handler, and summarizes those after the first `MAX_SEPARATE_WARNINGS`.
 
     The jobs in code count as one handler. A handler's count is reset when an overdue scan reports none of its jobs.
-    This object keeps at most the events of one scan, which reads a limited number of jobs.
+    This object normally keeps only the events of one scan, which reads a limited number of jobs.
     """
 
     def __init__(self) -> None:

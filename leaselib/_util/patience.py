@@ -26,7 +26,8 @@ class Patience:
     methods of a custom store's `Connection` take their timeout only as a number of seconds.
 
     Args:
-        total_s: The time after which the deadlines in the block expire, even if the store keeps answering.
+        total_s: The time after which the deadlines in the block expire, even if the store keeps answering. A fixed
+            deadline ignores it.
 
     Attributes:
         end_ns: When `total_s` ends, on the boot clock.

@@ -79,7 +79,7 @@ def _drop_our_variables(event: Event, _hint: Hint) -> Event:
 
 
 def _drop_variables_of_stack(frames: list[dict[str, Any]]) -> None:
-    """Drop the variables of leaselib's frames, and of a database driver's frames, which hold a store's encoded job."""
+    """Drop the variables of leaselib's frames, and of the frames that a store calls, which can hold an encoded job."""
     is_in_store = False
     for frame in frames:
         module = frame.get("module") or ""

@@ -76,7 +76,7 @@ def read_access(session: Session, schema: str, deadline: Deadline) -> Access:
 
 
 def check_own_access(access: Access, config: PostgresConfig) -> Finding:
-    """Check that the role may write the store's tables, or create them if they are missing.
+    """Check that the role may write the store's tables, or may create them if they are missing.
 
     `leaselib check` also tests a write, but that needs an existing store, and updates only the table `namespaces`.
     """

@@ -42,7 +42,7 @@
 --     and give `unpack` the length of an array that can contain nulls.
 --   * Redis does not roll back, so an operation must read and validate before its first write.
 --   * Times are whole milliseconds. Lua's default format has 14 digits, so it rounds times after the year 5138.
---     Formatting is slow, so slots arrive as strings. A variable named `field` holds a slot in that form.
+--     Formatting is slow, so a run's slot arrives as a string. A variable named `field` holds a slot in that form.
 
 -- leaselib._model.rules.limits explains the numeric constants, and must have the same values.
 local LATE_TOLERANCE_MS = 10000

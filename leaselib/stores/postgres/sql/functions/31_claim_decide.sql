@@ -229,7 +229,7 @@ RETURNS boolean LANGUAGE sql STABLE AS $function$
         AND run.past -> -1 -> 0 = to_jsonb(run.attempt)
 $function$;
 
--- Return whether a refused slot stays due and is not recorded as skipped. This applies to a one-off, because no later
+-- Return whether a refused slot is a one-off that stays due and is not recorded as skipped, because no later
 -- slot would do its work. The claiming instance then tries again, moves the one-off, or lists the slot as lost.
 CREATE OR REPLACE FUNCTION {schema}.must_wait_9(request {schema}.claim_request_8, p_decision text) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $function$
