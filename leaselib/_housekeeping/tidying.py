@@ -146,7 +146,7 @@ def _is_gone(instance: Instance, cutoff_ms: int) -> bool:
 def _delete_old_requests(scan: Scan) -> None:
     """Dispose of the run requests that expired more than `RETENTION_MS` ago.
 
-    A caller normally removes its own request, so these were left behind by callers that did not wait for the result.
+    A caller normally removes its own request, but it may die or lose its connection to the store first.
     A queued request, such as that of a repair, never expires. An instance removes it after its run.
     """
     cutoff_ms = scan.now_ms - RETENTION_MS
