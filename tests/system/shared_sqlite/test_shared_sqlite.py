@@ -23,4 +23,6 @@ def test_copies_lose_no_row_and_no_run(tmp_path):
 
 def test_release_0_7_loses_data(tmp_path):
     figures = stress(tmp_path, SECONDS, extract_release(RELEASE_0_7, tmp_path)).figures
-    assert figures["missing rows"] or figures["runs missing from the history"] or figures["integrity check"] != "ok"
+    has_lost_work = figures["missing rows"] or figures["runs missing from the history"]
+    is_corrupt = figures["integrity check"] != "ok"
+    assert has_lost_work or is_corrupt, f"The stress did not provoke the race of release 0.7: {figures}"
