@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.system.backups.databases import ExportFile
 from tests.system.backups.manual import (
     PAGE,
@@ -169,3 +171,7 @@ def switch_stores(old_url, new_url):
     operator = Operator(OLD_URL=old_url, NEW_URL=new_url)
     operator.follow("Switching stores")
     assert operator.started_url == new_url
+
+
+def before_release(*values):
+    return pytest.param(*values, marks=pytest.mark.release)

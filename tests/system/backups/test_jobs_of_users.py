@@ -1,23 +1,16 @@
 """After a restore, each mail from `put_job()` goes out once and to the right user, whatever its state in `status`."""
 
-import io
 import re
-from contextlib import closing, contextmanager, redirect_stdout
+from contextlib import closing, contextmanager
 
 import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command, run_span, run_spans
-from tests.system.backups.procedures import RestoreOperator
+from tests.system.backups.manual import EMPTIED_WITH_TABLES, output_of, run_command, run_span, run_spans
+from tests.system.backups.procedures import RestoreOperator, before_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
-
-EMPTIED_WITH_TABLES = "Was emptied, and your own tables must be restored too"
-
-
-def before_release(*values):
-    return pytest.param(*values, marks=pytest.mark.release)
 
 
 class UserSite:
@@ -112,12 +105,6 @@ class LiteralOperator(RestoreOperator):
         if "set the time again" in step:
             for user_id, schedule in self.new_reminder_times.items():
                 UserSite(url).put("reminder", user_id, schedule)
-
-
-def output_of(text, containing, url):
-    with redirect_stdout(io.StringIO()) as output:
-        run_span(text, containing, STORE=url)
-    return output.getvalue()
 
 
 @pytest.fixture

@@ -13,9 +13,17 @@ from leaselib._monitoring.overview import overview
 from tests.docs import pages
 from tests.support.waiting import until
 from tests.system.backups.databases import ExportFile, PostgresDatabase, SQLiteDatabase, check
-from tests.system.backups.manual import PAGE, linked_headings, run_command, run_span, run_spans, section
-from tests.system.backups.procedures import CHECKING, RestoreOperator, follow_together, procedure_for
-from tests.system.backups.test_jobs_of_users import EMPTIED_WITH_TABLES, before_release, output_of
+from tests.system.backups.manual import (
+    EMPTIED_WITH_TABLES,
+    PAGE,
+    linked_headings,
+    output_of,
+    run_command,
+    run_span,
+    run_spans,
+    section,
+)
+from tests.system.backups.procedures import CHECKING, RestoreOperator, before_release, follow_together, procedure_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
