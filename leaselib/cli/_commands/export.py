@@ -13,8 +13,8 @@ run with a live lease counts as failed, because its outcome is unknown, and the 
 If a job cannot be read, the output file is not written. On standard output, such an export lacks its end line, so that
 `leaselib import` refuses it.
 
-Exit codes: 0 on success; 1 if the store is unavailable, the file cannot be written, a job cannot be read, or the
-store needs `leaselib reindex`; 2 if the file is the store itself.
+Exit codes: 0 on success; 1 if the store is unavailable, a write fails, a job cannot be read, or the store needs
+`leaselib reindex`; 2 if the file cannot be created, as in a missing folder, or is the store itself.
 """
 
 from __future__ import annotations
