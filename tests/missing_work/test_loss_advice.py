@@ -3,11 +3,11 @@
 import logging
 import re
 import shlex
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from leaselib import At, Every, Scheduler, overview
+from leaselib import At, Cron, Every, Scheduler, overview
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 
@@ -85,6 +85,21 @@ def test_refused_manual_run_is_not_called_a_lost_slot(caplog):
         simulation.advance(hours=1)
     assert "No thread was free for this manual run" in caplog.text
     assert "lost" not in caplog.text
+
+
+def test_refused_manual_run_sends_no_alert_and_holds_back_none(caplog):
+    scheduler, alerts = Scheduler("memory://", max_workers=1, catch_up=0, max_late=30), []
+    scheduler.on_problem(lambda subject, text: alerts.append(subject))
+    scheduler.add(lambda: scheduler.run_now("report"), Every(hours=1), name="sync")
+    scheduler.add(lambda ctx: None, Cron("10 * * * *"), name="report")
+    with Simulation(scheduler, at=datetime(2031, 3, 4, 2, 59, tzinfo=timezone.utc)) as simulation:
+        simulation.advance(minutes=9)
+        assert "No thread was free for this manual run" in caplog.text
+        assert alerts == []
+
+        simulation.freeze(160)  # The slot of 03:10 is lost, but is not yet overdue.
+        simulation.advance(minutes=3)
+        assert alerts == ["report has lost slots"]
 
 
 def test_losses_beyond_the_summary_get_no_advice(caplog):
