@@ -1,10 +1,12 @@
 """Typed schedules, previews and refusals of `reschedule`."""
 
+from collections import defaultdict
 from datetime import timedelta
 
 import pytest
 
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
+from leaselib.testing import Simulation
 from leaselib.testing._clock import VirtualClock
 from tests.support.store_registry import ManualClock
 
@@ -81,6 +83,26 @@ def test_job_in_code_cannot_get_a_time_that_would_never_run(store):
     with pytest.raises(ConfigurationError, match="must be in the future"):
         store.reschedule("sync", At(store.now() - timedelta(seconds=1)))
     assert store.preview_reschedule("sync", None).new == "every 5 min"
+
+
+@pytest.mark.parametrize("limit", ["max_late", "catch_up"])
+@pytest.mark.parametrize(("owner", "is_moved"), [("job", True), ("handler", True), ("scheduler", False), (None, False)])
+def test_late_one_off_runs_after_a_move_to_now_wherever_its_limit_is_set(limit, owner, is_moved):
+    """A one-off ignores the scheduler's limits. Without a limit, it keeps its place in the queue."""
+    options, slots = defaultdict(dict, {owner: {limit: "5min"}}), []
+    scheduler = Scheduler("memory://", **options["scheduler"])
+    scheduler.handler("remind", **options["handler"])(lambda ctx: slots.append(ctx.slot))
+    with Simulation(scheduler) as simulation:
+        due = simulation.now + timedelta(minutes=1)
+        scheduler.put_job("once", "remind", At(due), **options["job"])
+        simulation.advance(seconds=10)
+        simulation.kill()
+        simulation.advance(hours=1)
+        moved_at = simulation.now
+        simulation.store.reschedule("once", "now")
+        simulation.start()
+        simulation.advance(minutes=1)
+    assert slots == [moved_at if is_moved else due]
 
 
 @pytest.mark.parametrize("paused", [False, True])
