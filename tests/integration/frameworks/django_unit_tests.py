@@ -27,7 +27,7 @@ from django.test import RequestFactory, TestCase
 from django.test.client import ClientHandler
 from django.test.utils import setup_test_environment, teardown_test_environment
 
-from leaselib import At, ConfigurationError, MemoryStore, Store, StoreError
+from leaselib import At, ConfigurationError, MemoryStore, SQLiteStore, Store, StoreError
 from leaselib._hosts import internals
 from leaselib._hosts.isolation import call_isolated, close_connections
 from leaselib._model.requests import UpdateJobMetadata
@@ -186,6 +186,45 @@ def test_server_gives_advice_for_its_django_unless_the_warning_is_silenced(confi
     assert advice in hazard
     configure(SILENCED_SYSTEM_CHECKS=["leaselib.W002"])
     assert apps._describe_hazards() == []
+
+
+HAZARDS = {
+    _checks.check_shared_sqlite_file: {"LEASELIB": {"DATABASE": "default"}},
+    _checks.check_shared_cache: {
+        "LEASELIB": {"URL": "redis://redis.invalid/1"},
+        "CACHES": {
+            "default": {"BACKEND": f"{RedisCache.__module__}.RedisCache", "LOCATION": "redis://redis.invalid/1"}
+        },
+    },
+    _checks.check_connection_pools: {
+        "DATABASES": {"default": {"ENGINE": "django.db.backends.postgresql", "OPTIONS": {"pool": {"max_size": 1}}}}
+    },
+    _checks.check_stranded_jobs: {"LEASELIB": {"URL": "sqlite:///jobs.db"}},
+}
+"""The checks whose warnings a server must log, each with the settings that provoke its warning."""
+
+
+@pytest.mark.parametrize("is_silenced", [False, True])
+@pytest.mark.parametrize("check", HAZARDS)
+def test_server_logs_each_hazard_at_startup_unless_it_is_silenced(configure, monkeypatch, caplog, check, is_silenced):
+    scheduler = configure(**HAZARDS[check])
+    scheduler.handler("remind")(lambda: None)
+    if check is _checks.check_stranded_jobs:
+        with closing(SQLiteStore("shop.db")) as former_store:
+            former_store.put_job("renewal", "remind", LATER)
+    (warning,) = check()
+    monkeypatch.setattr(settings, "SILENCED_SYSTEM_CHECKS", [warning.id] if is_silenced else [])
+    monkeypatch.setattr(sys, "argv", ["manage.py", "runserver", "--noreload"])
+    monkeypatch.setattr(scheduler, "start", lambda: None)
+    monkeypatch.setattr("leaselib.integrations._hosting.threads.spawn", lambda _name, function: function())
+    django.apps.apps.get_app_config("leaselib").ready()
+    assert caplog.messages == ([] if is_silenced else [f"{warning.msg} {warning.hint}"])
+
+
+def test_each_check_is_a_hazard_or_needs_no_line_in_the_servers_log():
+    # The first two describe settings that can be deliberate. With the third one's settings, a server does not start.
+    others = {_checks.check_time_zone, _checks.check_costs_of_sharing, _checks.check_store_settings}
+    assert set(_checks.CHECKS) == {*HAZARDS, *others}
 
 
 NestingCache = class_of("django_redis.cache")
