@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import io
+import json
 import os
 import sqlite3
 import sys
@@ -290,6 +291,33 @@ def test_failed_command_raises_and_writes_to_the_given_stream(configure):
     with pytest.raises(CommandError, match="status 2"):
         call_command("leaselib", "status", stderr=errors)
     assert "no store URL" in errors.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("setting", "has_variable", "is_test", "is_redirected"),
+    [
+        ("store", True, False, True),
+        ("store", False, False, False),
+        ("store", True, True, False),
+        ("url", True, False, False),
+    ],
+)
+def test_command_warns_if_the_environment_redirects_it_to_another_store(
+    configure, monkeypatch, request, setting, has_variable, is_test, is_redirected
+):
+    if has_variable:
+        monkeypatch.setenv("LEASELIB_URL", "sqlite:///other.db")
+    if is_test:
+        request.getfixturevalue("in_django_test")
+    output, errors = io.StringIO(), io.StringIO()
+    scheduler = configure(LEASELIB={"URL": SQLiteStore("own.db") if setting == "store" else "sqlite:///own.db"})
+    with closing(scheduler.store) as own, closing(SQLiteStore("other.db")) as other:
+        own.put_job("own-job", "remind", LATER)
+        other.put_job("other-job", "remind", LATER)
+        call_command("leaselib", "export", stdout=output, stderr=errors)
+    assert [json.loads(line) for line in output.getvalue().splitlines()]  # The warning does not spoil the output.
+    assert ("other-job" in output.getvalue()) is is_redirected
+    assert ("uses LEASELIB_URL, not the application's Store" in errors.getvalue()) is is_redirected
 
 
 @pytest.fixture
