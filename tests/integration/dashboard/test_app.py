@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import closing
 from unittest import mock
+from urllib.parse import urljoin
 
 import flask
 import pytest
@@ -94,6 +95,34 @@ def test_pages_work_under_any_prefix(store):
     assert not [link for link in links if link.startswith("/") or "://" in link]
     response = fetch(app, "", SCRIPT_NAME="/ops/jobs")
     assert (response.status, response.headers["Location"]) == (308, "jobs/")
+
+
+@pytest.mark.parametrize(
+    ("mount", "address"),
+    [
+        ("/ops:jobs", "/ops:jobs"),
+        ("/admin/https:jobs", "/admin/https:jobs"),
+        ("/my jobs", "/my%20jobs"),
+        ("/jobs?", "/jobs%3F"),
+        ("/jobs#1", "/jobs%231"),
+        ("/aufträge".encode().decode("latin-1"), "/auftr%C3%A4ge"),  # As PEP 3333 prescribes.
+        ("/auftr%C3%A4ge", "/auftr%C3%A4ge"),  # As gunicorn passes it.
+        ("/jobs;v=1,a+b@c", "/jobs;v=1,a+b@c"),
+    ],
+)
+def test_redirect_only_adds_a_slash_whatever_the_mount_is_called(store, mount, address):
+    response = fetch(dashboard(store), "", SCRIPT_NAME=mount)
+    target = urljoin(f"http://site.example{address}", response.headers["Location"])
+    assert (response.status, target.replace("%3A", ":")) == (308, f"http://site.example{address}/")
+
+
+@pytest.mark.parametrize("allowed", ["Jobs.example.com", "JOBS.EXAMPLE.COM", "jobs.example.com", "[2001:DB8::A]"])
+def test_hosts_option_ignores_case(store, allowed):
+    app = dashboard(store, hosts=[allowed])
+    for host in (allowed, allowed.lower(), allowed.upper(), f"{allowed}:8080"):
+        assert fetch(app, HTTP_HOST=host).status == 200
+    for host in ("example.com", f"{allowed}.rebound.example", f"my{allowed}"):
+        assert fetch(app, HTTP_HOST=host).status == 403
 
 
 def test_hosts_option_rejects_other_names(store):
