@@ -81,6 +81,8 @@ PASTED = {
     ],
     "'# daily' is a comment": ["0 6 * * * # daily", "0 0 6 * * 1 # daily", "0 6 * * * backup # daily"],
     "is a comment": ["# 0 6 * * *", "0 6 * * * #daily", "0 6 * * * // at six"],
+    "'# at 06:00' is a comment": ["0 6 * * * # at 06:00", "@daily # at 06:00", "Mon..Fri 06:00 # at 06:00"],
+    "is a comment; remove it": ["0 6 * * * // 6:00 UTC", "0 6 * * 1-5 # Mon..Fri", "0 6 * * * # was *-*-*"],
     "'-' precedes the fields": ["- 0 6 * * *", "- @daily"],
     "'cron:' precedes the fields": ["cron: '0 6 * * *'", 'cron: "0 6 * * *"'],
     "'- cron:' precedes the fields": ["- cron: '0 6 * * *'"],
