@@ -1,13 +1,25 @@
 """Recognition of uWSGI's master, and the hooks that leaselib shares with the application."""
 
 import os
+import sys
 from functools import partial
+from importlib import import_module
+from unittest import mock
 
 import pytest
 
 from leaselib._hosts import uwsgi
 from leaselib._hosts.stack import main_stack
 from leaselib._process import role, starting
+
+DECORATORS = """
+import uwsgi
+
+functions = []
+postfork = functions.append
+uwsgi.post_fork_hook = lambda: [function() for function in functions]
+uwsgi.spooler = uwsgi.mule_msg_hook = lambda: "decorated"
+"""
 
 
 @pytest.mark.parametrize("missing", [None, "worker_id", "masterpid"])
@@ -64,6 +76,49 @@ def test_fork_calls_the_applications_hook_and_ours(fake_host, has_hook, has_deco
     if api.post_fork_hook:
         api.post_fork_hook()
     assert calls == expected
+
+
+@pytest.fixture
+def importable_decorators(fake_host, monkeypatch, tmp_path):
+    """A `uwsgidecorators` that has not been imported yet. Like the real one, it sets three hooks on import."""
+    (tmp_path / "uwsgidecorators.py").write_text(DECORATORS)
+    monkeypatch.syspath_prepend(tmp_path)
+    fake_host.load("uwsgidecorators")  # This makes the fixture remove the module after the test.
+    del sys.modules["uwsgidecorators"]
+
+
+@pytest.mark.usefixtures("importable_decorators")
+@pytest.mark.parametrize("name", ["spooler", "mule_msg_hook"])
+@pytest.mark.parametrize("is_set", [True, False])
+def test_decorators_set_only_the_hooks_that_the_application_has_not(fake_host, name, is_set):
+    api = fake_host.load("uwsgi", worker_id=int, **({name: lambda: "own"} if is_set else {}))
+    uwsgi.after_uwsgi_fork(lambda: None)
+    assert getattr(api, name)() == ("own" if is_set else "decorated")
+
+
+@pytest.mark.usefixtures("importable_decorators")
+def test_fork_calls_the_applications_hook_then_decorated_functions_then_ours(fake_host):
+    calls = []
+    api = fake_host.load("uwsgi", worker_id=int, post_fork_hook=partial(calls.append, "own"))
+    uwsgi.after_uwsgi_fork(partial(calls.append, "ours"))
+    import_module("uwsgidecorators").postfork(partial(calls.append, "decorated"))
+    api.post_fork_hook()
+    assert calls == ["own", "decorated", "ours"]
+
+
+@pytest.mark.usefixtures("importable_decorators")
+@pytest.mark.parametrize("is_decorated", [True, False])
+def test_fork_calls_our_hook_even_if_the_applications_raises(fake_host, is_decorated):
+    ours, theirs = mock.Mock(), mock.Mock(side_effect=ConnectionError)
+    api = fake_host.load("uwsgi", worker_id=int)
+    if is_decorated:
+        import_module("uwsgidecorators").postfork(theirs)
+    else:
+        api.post_fork_hook = theirs
+    uwsgi.after_uwsgi_fork(ours)
+    with pytest.raises(ConnectionError):
+        api.post_fork_hook()
+    ours.assert_called_once_with()
 
 
 @pytest.mark.parametrize(("has_hook", "expected"), [(True, ["theirs", "ours"]), (False, ["ours"])])
