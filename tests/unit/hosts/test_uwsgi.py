@@ -2,15 +2,19 @@
 
 import os
 import sys
+import threading
 from functools import partial
 from importlib import import_module
 from unittest import mock
 
 import pytest
 
+from leaselib import Scheduler
 from leaselib._hosts import uwsgi
 from leaselib._hosts.stack import main_stack
-from leaselib._process import role, starting
+from leaselib._process import fork, registry, role, starting
+from leaselib._process.receipt import StartReceipt
+from tests.support.runtime import RARELY
 
 DECORATORS = """
 import uwsgi
@@ -131,3 +135,42 @@ def test_exit_without_teardown_calls_the_applications_hook_and_ours_once(fake_ho
         uwsgi.at_uwsgi_exit(partial(calls.append, "ours"))
     api.atexit()
     assert calls == expected
+
+
+@pytest.fixture
+def masterless(fake_host, monkeypatch):
+    """The API of a uWSGI without `master`, while it loads the application. That process then becomes worker 1."""
+    monkeypatch.setattr(fork, "_reset_pid", fork._reset_pid)  # The hook sets it.
+    monkeypatch.setattr(registry, "stores", registry.WeakRegistry())
+    monkeypatch.setattr(role, "START_DELAY_S", 0.001)
+    monkeypatch.setattr(StartReceipt, "expect", lambda _: None)  # Its thread would outlive the test.
+    return fake_host.load("uwsgi", worker_id=lambda: 0, masterpid=lambda: 0, opt={})
+
+
+def become_worker(api):
+    """Do what uWSGI without `master` does once the application has loaded. The first worker is not forked."""
+    api.worker_id = lambda: 1
+    api.post_fork_hook()
+
+
+def test_scheduler_that_the_applications_hook_starts_is_kept_and_stop_waits_for_its_job(masterless):
+    scheduler = Scheduler("memory://", catch_up=0, handle_sigterm=False)
+    has_begun, finished = threading.Event(), []
+
+    def report(ctx):
+        has_begun.set()
+        finished.append(ctx.signal.wait(20))
+
+    def start():
+        scheduler.start().run_now("report")
+        assert has_begun.wait(20)
+
+    scheduler.add(report, RARELY, name="report")
+    masterless.post_fork_hook = start
+    uwsgi.after_uwsgi_fork(fork._initialize_uwsgi_worker)
+    try:
+        become_worker(masterless)
+        assert scheduler.health().attempts_running == 1
+    finally:
+        scheduler.stop()
+    assert finished == [True]

@@ -1,0 +1,64 @@
+"""Wherever an application calls `start()` under uWSGI, each worker gets exactly one scheduler."""
+
+import signal
+
+import pytest
+
+from tests.support.processes import has_exited, signal_group
+from tests.support.waiting import until
+from tests.system.host_safety.lifecycle_hosts import UWSGI
+from tests.system.host_safety.uwsgi_site import uwsgi_site
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+RELEASE = pytest.mark.release
+START_WITH_A_RUNNING_JOB = """
+has_begun = threading.Event()
+
+def report(ctx):
+    has_begun.set()
+    ctx.signal.wait(60)  # The signal only times the rest of the work. The job does not give up.
+    time.sleep(0.3)
+    probe.record("finished")
+
+def start():
+    '''Return only once this scheduler has the job, so that a second one cannot get it instead.'''
+    name = f"report-{uwsgi.worker_id()}"
+    scheduler.every(days=36_500, catch_up=0, name=name)(report)
+    scheduler.start().run_now(name)
+    assert has_begun.wait(20)
+"""
+CREATE = "scheduler = Scheduler(os.environ['STORE'])"
+OWN_HOOK = "uwsgi.post_fork_hook = start"
+DECORATED_HOOK = "import uwsgidecorators\nuwsgidecorators.postfork(start)"
+
+
+def settled_workers(site):
+    """Return the workers that have answered a request while no start was waiting for its delay."""
+    return {fact["pid"] for fact in site.facts("request") if "leaselib-delayed-start" not in fact["threads"]}
+
+
+@pytest.mark.parametrize(
+    ("master", "parts", "workers"),
+    [
+        pytest.param(False, [OWN_HOOK, CREATE], 1, id="own hook without master"),
+        pytest.param(False, [OWN_HOOK, CREATE], 2, id="own hook without master, two workers", marks=RELEASE),
+        pytest.param(True, [OWN_HOOK, CREATE], 2, id="own hook", marks=RELEASE),
+        pytest.param(True, [DECORATED_HOOK, CREATE], 1, id="decorated before", marks=RELEASE),
+        pytest.param(True, [CREATE, DECORATED_HOOK], 2, id="decorated after", marks=RELEASE),
+        pytest.param(True, [CREATE, "scheduler.start()", DECORATED_HOOK], 1, id="also at import", marks=RELEASE),
+    ],
+)
+def test_start_in_a_post_fork_hook_gives_one_scheduler_whose_job_finishes_in_a_stop(tmp_path, master, parts, workers):
+    site = uwsgi_site(tmp_path, START_WITH_A_RUNNING_JOB, *parts, master=master)
+    with site.hosted_by(f"{UWSGI} --processes {workers}") as server:
+        site.request_until(lambda: len(settled_workers(site)) == workers, "each worker to finish starting")
+        pids = settled_workers(site)
+        if master:
+            server.terminate()
+        else:  # No process passes the signal on.
+            signal_group(server.pid, signal.SIGTERM)
+        server.wait(20)
+        until(lambda: all(map(has_exited, pids)), "the workers to exit")
+    assert (site.log().count("Started "), site.pids("finished")) == (workers, pids)
+    assert "Traceback" not in site.log()
