@@ -62,3 +62,14 @@ def test_start_in_a_post_fork_hook_gives_one_scheduler_whose_job_finishes_in_a_s
         until(lambda: all(map(has_exited, pids)), "the workers to exit")
     assert (site.log().count("Started "), site.pids("finished")) == (workers, pids)
     assert "Traceback" not in site.log()
+
+
+@pytest.mark.parametrize(
+    ("workers", "options"), [(1, ""), (3, ""), pytest.param(2, "--lazy-apps", marks=RELEASE)], ids=str
+)
+def test_start_at_import_runs_jobs_in_each_worker_without_a_master(tmp_path, workers, options):
+    site = uwsgi_site(tmp_path, "scheduler = start_ticking()", master=False)
+    with site.hosted_by(f"{UWSGI} --processes {workers} {options}") as server:
+        until(lambda: len(site.pids("job")) == workers, "a job in each worker")
+    assert server.pid in site.pids("job")  # The process that has loaded the application is itself the first worker.
+    assert site.log().count("Started ") == workers

@@ -15,6 +15,7 @@ from leaselib._hosts.stack import main_stack
 from leaselib._process import fork, registry, role, starting
 from leaselib._process.receipt import StartReceipt
 from tests.support.runtime import RARELY
+from tests.support.waiting import until
 
 DECORATORS = """
 import uwsgi
@@ -174,3 +175,13 @@ def test_scheduler_that_the_applications_hook_starts_is_kept_and_stop_waits_for_
     finally:
         scheduler.stop()
     assert finished == [True]
+
+
+def test_scheduler_that_is_started_at_import_runs_jobs_once_its_process_has_become_a_worker(masterless):
+    scheduler = Scheduler("memory://", handle_sigterm=False)
+    has_run = threading.Event()
+    scheduler.every(seconds=0.01, jitter=0, name="tick")(has_run.set)
+    uwsgi.after_uwsgi_fork(fork._initialize_uwsgi_worker)
+    with scheduler:
+        become_worker(masterless)
+        until(has_run.is_set, "the job")
