@@ -2,11 +2,13 @@
 
 import re
 import shlex
+from contextlib import closing
 from datetime import datetime, timezone
 from unittest.mock import Mock
 
 import pytest
 
+from leaselib import open_store
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 from tests.docs import pages
@@ -123,6 +125,13 @@ def test_traceback_of_a_failed_run(load_example, cli_on):
     with Simulation(scheduler, raise_errors=False) as simulation:
         simulation.advance(minutes=6)
         check_page("handlers.md", cli_on(simulation.store))
+
+
+def test_store_check(tmp_path, monkeypatch, cli_on):
+    monkeypatch.chdir(tmp_path)
+    with closing(open_store(URL)) as store:
+        store.ping()
+        check_page("deployment.md", cli_on(store))
 
 
 def test_long_job_hand_over(load_example, capsys):
