@@ -5,6 +5,7 @@ and is listed if it does not. A run is repeated only if its instance ends during
 
 - `plan` derives the jobs, the instances and the interruptions from a seed.
 - `trial` runs a plan on the core, and decides which slots were promised.
+- `extra_runs` plays incidents in which an extra run changes its runner while a slot waits out its jitter.
 - `lagging` plays incidents of its own, in which one instance starts the slots that another has given up.
 - `takeovers` plays incidents in which the runner of each kind of run dies, and checks the bound on a takeover.
 

@@ -4,7 +4,7 @@ import argparse
 import logging
 import pprint
 
-from tests.search.deploys import lagging, takeovers
+from tests.search.deploys import extra_runs, lagging, takeovers
 from tests.search.deploys.trial import run_seed
 from tests.support.harness import START_MS
 
@@ -15,6 +15,7 @@ def main():
     parser.add_argument("--count", type=int, default=1)
     incidents = parser.add_mutually_exclusive_group()
     for flag, module, subject in (
+        ("--extra-runs", extra_runs, "an extra run that is handed over or taken over"),
         ("--lagging", lagging, "an instance that lags behind"),
         ("--takeovers", takeovers, "a runner that is killed, frozen or stopped"),
     ):

@@ -219,6 +219,42 @@ def test_inherited_slot_replaces_a_dead_run_at_once():
     assert site.run(SLOT_MS, "job-0").status == "success"
 
 
+@pytest.mark.parametrize("crashes", [False, True], ids=["hand-over", "crash"])
+@pytest.mark.parametrize(
+    ("options", "down_minutes", "outcome"),
+    [
+        ({}, 0, (1, False)),
+        ({"catch_up": 0}, 0, (1, False)),
+        ({"catch_up": 3_600}, 7, (1, False)),
+        ({"catch_up": 0}, 7, (0, True)),
+    ],
+    ids=["restart", "restart without catch-up", "downtime with catch-up", "downtime without catch-up"],
+)
+def test_extra_run_that_another_instance_has_continued_hides_no_slot(crashes, options, down_minutes, outcome):
+    site = Site(overlap="allow", **options)
+    record_call = site.work
+    extra_work = {1: Work(JITTER_MS, abort_delay_ms=10), 2: Work()}  # By attempt.
+    site.work = lambda instance, attempt: (
+        extra_work.pop(attempt.record.attempt) if attempt.record.is_extra else record_call(instance, attempt)
+    )
+    first = site.start()
+    site.advance_to(1_000)
+    first.run_now("job-0")
+    site.advance(1_000)
+    if crashes:
+        first.kill()
+    else:
+        site.shut_down(first)
+
+    second = site.start()
+    site.advance_to(MINUTE_MS)
+    assert (extra_work, site.calls) == ({}, [])
+    site.shut_down(second)
+    site.advance(down_minutes * MINUTE_MS)
+    site.start()
+    assert site.outcome() == outcome
+
+
 def test_instance_that_started_on_a_slow_store_passes_the_slot_on():
     site = Site(poll_ms=30 * MINUTE_MS)
     old = site.start()
