@@ -35,9 +35,13 @@ class ReportingSite(Site):
         with invoked_as(Invocation(needs_url=False)):
             self.reports.append(LateReturn(run, stored, 0).describe())
 
-    def freeze_runner(self):
+    @property
+    def runner(self):
         (runner,) = (instance for instance in self.pair if instance.coordinator.attempts)
-        runner.freeze(20_000)
+        return runner
+
+    def freeze_runner(self):
+        self.runner.freeze(20_000)
 
     def follow_advice(self):
         (report,) = self.reports
@@ -88,6 +92,20 @@ def test_return_after_the_run_was_closed_is_reported_and_needs_no_command(site, 
         site.cancel()
     site.until(1.6)
     assert (len(site.reports), site.failed) == (1, [])
+
+
+@pytest.mark.parametrize(("calls_finish", "reports", "failed"), [(False, 1, []), (True, 0, [1])])
+def test_late_return_does_not_count_as_done_if_its_transaction_was_not_committed(site, calls_finish, reports, failed):
+    site.script = [SLOW]
+    site.start_pair(max_attempts=1)
+    site.until(1.02)
+    if calls_finish:  # The handler calls `ctx.finish()`, but never commits.
+        runner = site.runner
+        runner.decide(lambda _: runner.attempt().begin_transaction())
+        runner.decide(lambda _: runner.attempt().transaction_written())
+    site.freeze_runner()
+    site.until(1.6)
+    assert (site.calls, len(site.reports), site.failed) == ([1], reports, failed)
 
 
 def test_hung_call_that_raises_gets_a_warning_but_its_slot_is_not_said_to_be_done(site):

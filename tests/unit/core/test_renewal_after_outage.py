@@ -151,6 +151,28 @@ def test_delayed_claim_lets_the_runner_record_its_finish_first(outage_ms: int, t
     assert b.events("start") == []
 
 
+def test_backup_still_waits_for_the_runner_if_a_short_outage_follows_a_long_one():
+    world = World()
+    world.work = lambda instance, attempt: Work(40_000)
+    job = spec(every=3_600, lease=5, on_store_loss="continue")
+    a = world.instance(job, name="a", share=1.0)
+    world.advance(0)
+    b = world.instance(job, name="b", share=0)
+    world.advance(5_000)
+    world.cut()
+    world.advance(10_000)  # The lease expires.
+    world.cut(of="a")
+    while not b.events("store_ok"):
+        world.advance(10)
+    world.cut()  # The store fails again before the runner has renewed.
+    world.advance(1_250)
+    world.restore()
+    world.advance(30_000)
+    assert len(b.events("store_error")) == 2
+    assert b.events("start") == []
+    assert a.summary("success", "lost") == [("success", None)]
+
+
 def test_next_slot_waits_for_the_runner_to_renew():
     world = World()
     world.work = lambda instance, attempt: Work(25_000)

@@ -29,6 +29,7 @@ def shown_options(store):
         ({}, {"overlap": "allow"}, {"overlap": "skip"}, DAILY, {"overlap": "skip"}),
         ({}, {"max_runtime": "1min"}, {"max_runtime": None}, DAILY, {}),
         ({}, {"lease": 90, "heartbeat": 20}, {"lease": 12}, DAILY, {"lease_ms": 12_000}),
+        ({}, {}, {"lease": 600, "heartbeat": 2}, DAILY, {"lease_ms": 600_000, "heartbeat_ms": 2_000}),
         ({}, {"lease": 10}, {"heartbeat": 8}, DAILY, {"lease_ms": 10_000, "heartbeat_ms": 4_999}),
         ({"max_late": 600, "catch_up": 900}, {}, {}, DAILY, {"max_late_ms": 600_000, "catch_up_ms": 900_000}),
         ({"max_late": 600, "catch_up": 900}, {}, {}, ONE_OFF, {}),

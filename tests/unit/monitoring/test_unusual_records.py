@@ -56,6 +56,14 @@ def test_slot_is_no_longer_due_once_it_has_started(defined, due_ms):
     assert conditions.due_slot_ms(defined, NOW) == due_ms
 
 
+@pytest.mark.parametrize(("minute", "next_run"), [(59, START + HOUR), (60, None), (61, None)])
+def test_next_run_of_a_custom_schedule_is_never_in_the_past(records, minute, next_run):
+    records.register("job", CUSTOM)
+    records.update("job", due=to_ms(START + HOUR))
+    records.set_time(0, minute)
+    assert overview(records.store)[0].next == next_run
+
+
 def test_stored_job_with_an_unknown_schedule_does_not_wait_for_its_last_slot():
     assert not conditions.waits_for_last_slot(define(stored_job(text=CUSTOM, due=M), Fleet([])))
 

@@ -135,6 +135,25 @@ def test_lost_slot_can_be_rerun_after_its_job_has_become_a_waiting_one_off():
     assert calls == [lost_slot, new_slot]
 
 
+def test_rerun_is_for_the_named_slot_although_its_job_has_since_failed_as_a_one_off():
+    scheduler, calls = Scheduler(MemoryStore()), []
+
+    @scheduler.handler("report")
+    def report(ctx):
+        calls.append(ctx.slot)
+        raise OSError("no printer")
+
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        old_slot = simulation.now + timedelta(minutes=1)
+        new_slot = simulation.now + timedelta(minutes=3)
+        scheduler.put_job("job", "report", Every(days=1, start=old_slot))
+        simulation.advance(minutes=2)
+        scheduler.put_job("job", "report", At(new_slot))
+        simulation.advance(minutes=2)
+        scheduler.rerun("job", old_slot)
+    assert calls == [old_slot, new_slot, old_slot]
+
+
 def test_handed_over_run_refuses_a_request_even_if_overlaps_are_allowed():
     store = MemoryStore()
     register_instance(store, "api-1", {"job": {"schedule": "every 1 h", "overlap": "allow"}}, to_ms(store.now()))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib import At, Every
+from leaselib import At, Every, overview
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.slots import only_moves_the_start
 from leaselib._operations.stored_jobs.put_planning import keep_exact_time, plan_delete, plan_put
@@ -40,6 +40,14 @@ def test_start_that_is_put_off_loses_no_slot_unless_a_second_one_has_come(script
     scripted.sleep(seconds_later)
     scripted.store.put_job("job", "remind", Every(3, start=scripted.now))
     assert ("lost" in scripted.metadata("job")) == has_lost_slots
+
+
+@pytest.mark.parametrize(("moved_by_s", "lost"), [(10, []), (11, [START]), (8 * 3_600, [START])])
+def test_due_first_slot_is_listed_as_lost_unless_its_start_moves_by_only_a_moment(scripted, moved_by_s, lost):
+    scripted.store.put_job("job", "remind", Every(days=1, start=START))
+    scripted.set_time(0, 0, moved_by_s)
+    scripted.store.put_job("job", "remind", Every(days=1, start=scripted.now))
+    assert [slots.first for slots in overview(scripted.store)[0].lost] == lost
 
 
 @pytest.mark.parametrize(
