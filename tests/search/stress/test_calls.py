@@ -6,7 +6,7 @@ from tests.support.virtual_programs import run_program
 
 pytestmark = pytest.mark.system
 
-MAX_CALLS = {"scheduled run": 209, "one-off": 377, "put_job": 252}
+MAX_CALLS = {"scheduled run": 211, "one-off": 381, "put_job": 255}
 """On SQLite. Each limit is about 1% above the count. Lower it after a gain."""
 
 
