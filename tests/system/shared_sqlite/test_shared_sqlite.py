@@ -14,6 +14,7 @@ pytestmark = [
 ]
 
 SECONDS = 20
+MAX_CONTROL_ROUNDS = 8
 
 
 def test_copies_lose_no_row_and_no_run(tmp_path):
@@ -21,8 +22,18 @@ def test_copies_lose_no_row_and_no_run(tmp_path):
     assert report.problems == [], report.figures
 
 
+@pytest.mark.timeout(MAX_CONTROL_ROUNDS * 120)
 def test_release_0_7_loses_data(tmp_path):
-    figures = stress(tmp_path, SECONDS, extract_release(RELEASE_0_7, tmp_path)).figures
-    has_lost_work = figures["missing rows"] or figures["runs missing from the history"]
-    is_corrupt = figures["integrity check"] != "ok"
-    assert has_lost_work or is_corrupt, f"The stress did not provoke the race of release 0.7: {figures}"
+    """Show that the stress can do harm. One round can miss the race, so repeat it until the race occurs."""
+    package = extract_release(RELEASE_0_7, tmp_path)
+    harmless_rounds = []
+    for number in range(MAX_CONTROL_ROUNDS):
+        folder = tmp_path / f"round-{number}"
+        folder.mkdir()
+        figures = stress(folder, SECONDS, package).figures
+        has_lost_work = figures["missing rows"] or figures["runs missing from the history"]
+        is_corrupt = figures["integrity check"] != "ok"
+        if has_lost_work or is_corrupt:
+            return
+        harmless_rounds.append(str(figures))
+    pytest.fail("\n".join(["No round of the stress provoked the race of release 0.7:", *harmless_rounds]))
