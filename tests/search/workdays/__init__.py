@@ -51,7 +51,7 @@ Replaying and comparing
 
 A day replays exactly; see `python -m tests.search workdays --help`.
 
-To show that a refactoring changes no behavior, compare
+To show that a refactoring changes no behavior, use `python -m tests.search.compare`. For another store, compare
 the output of `--digest` with that for the earlier checkout, given by `--package`. A digest covers every call, event,
 claim and write with its virtual time, but no private name and no error text. Each lock operation takes virtual time, so
 adding or removing one also changes it.
