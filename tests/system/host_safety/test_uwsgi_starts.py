@@ -31,6 +31,11 @@ def start():
 CREATE = "scheduler = Scheduler(os.environ['STORE'])"
 OWN_HOOK = "uwsgi.post_fork_hook = start"
 DECORATED_HOOK = "import uwsgidecorators\nuwsgidecorators.postfork(start)"
+START_AGAIN = "def start(): scheduler.start()"
+RUN_AT_IMPORT = """
+scheduler.every(days=36_500, catch_up=0, name="mail")(lambda: probe.record("mail"))
+scheduler.start().run_now("mail")
+"""
 
 
 def settled_workers(site):
@@ -73,3 +78,19 @@ def test_start_at_import_runs_jobs_in_each_worker_without_a_master(tmp_path, wor
         until(lambda: len(site.pids("job")) == workers, "a job in each worker")
     assert server.pid in site.pids("job")  # The process that has loaded the application is itself the first worker.
     assert site.log().count("Started ") == workers
+
+
+@pytest.mark.parametrize(
+    ("master", "hook", "store", "mails"),
+    [
+        pytest.param(True, DECORATED_HOOK, "os.environ['STORE']", 1, id="decorated"),
+        pytest.param(True, OWN_HOOK, "'memory://'", 2, id="a store for each worker", marks=RELEASE),
+        pytest.param(False, OWN_HOOK, "os.environ['STORE']", 1, id="without master", marks=RELEASE),
+    ],
+)
+def test_run_now_at_import_is_carried_out_if_a_post_fork_hook_also_calls_start(tmp_path, master, hook, store, mails):
+    site = uwsgi_site(tmp_path, START_AGAIN, hook, f"scheduler = Scheduler({store})", RUN_AT_IMPORT, master=master)
+    with site.hosted_by(f"{UWSGI} --processes 2"):
+        site.request_until(lambda: len(settled_workers(site)) == 2, "each worker to finish starting")
+        until(lambda: len(site.facts("mail")) >= mails, "the requested run")
+    assert (len(site.facts("mail")), site.log().count("Started ")) == (mails, 2)

@@ -185,3 +185,20 @@ def test_scheduler_that_is_started_at_import_runs_jobs_once_its_process_has_beco
     with scheduler:
         become_worker(masterless)
         until(has_run.is_set, "the job")
+
+
+def test_run_now_at_import_is_carried_out_if_the_applications_hook_also_calls_start(masterless, monkeypatch):
+    receipts = []
+    monkeypatch.setattr(StartReceipt, "expect", lambda receipt: receipts.append(receipt))
+    scheduler = Scheduler("memory://", catch_up=0, handle_sigterm=False)
+    has_run = threading.Event()
+    scheduler.add(has_run.set, RARELY, name="mail")
+    masterless.post_fork_hook = scheduler.start
+    uwsgi.after_uwsgi_fork(fork._initialize_uwsgi_worker)
+    try:
+        scheduler.start().run_now("mail")
+        become_worker(masterless)
+        assert has_run.wait(20)
+        assert [receipt.is_signed for receipt in receipts] == [True]  # Otherwise it logs "No jobs run yet".
+    finally:
+        scheduler.stop()
