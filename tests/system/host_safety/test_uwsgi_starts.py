@@ -1,6 +1,8 @@
 """Wherever an application calls `start()` under uWSGI, each worker gets exactly one scheduler."""
 
 import signal
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -43,6 +45,13 @@ def settled_workers(site):
     return {fact["pid"] for fact in site.facts("request") if "leaselib-delayed-start" not in fact["threads"]}
 
 
+def is_asleep(pid):
+    """Return whether all threads of a process are waiting, so that none of them is just starting."""
+    with suppress(FileNotFoundError, ProcessLookupError):  # A thread has just ended.
+        return all("State:\tS" in file.read_text() for file in Path(f"/proc/{pid}/task").glob("*/status"))
+    return False
+
+
 @pytest.mark.parametrize(
     ("master", "parts", "workers"),
     [
@@ -59,6 +68,8 @@ def test_start_in_a_post_fork_hook_gives_one_scheduler_whose_job_finishes_in_a_s
     with site.hosted_by(f"{UWSGI} --processes {workers}") as server:
         site.request_until(lambda: len(settled_workers(site)) == workers, "each worker to finish starting")
         pids = settled_workers(site)
+        # A starting thread can receive the stop signal. uWSGI then exits in two threads, and one skips the exit hooks.
+        until(lambda: all(map(is_asleep, pids)), "the workers' threads to start")
         if master:
             server.terminate()
         else:  # No process passes the signal on.
