@@ -56,6 +56,23 @@ def test_dead_run_gets_no_call_if_it_was_cancelled_or_is_an_exhausted_extra_run(
     assert plan_of(job(dead_run, lost=[lost(3, 3)], **registered())).calls == calls
 
 
+@pytest.mark.parametrize(
+    ("dead_run", "kind"),
+    [(dead(), {"ignores_slot": True, **registered()}), (dead(attempt=3), registered(covers_missed=True))],
+    ids=["without ctx", "exhausted with covers_missed"],
+)
+def test_dead_run_adds_no_call_if_the_single_call_does_its_work(dead_run, kind):
+    assert plan_of(job(dead_run, lost=[lost(3, 3)], **kind)).calls == 1
+
+
+@pytest.mark.parametrize(("lost_minute", "calls", "left_out"), [(3, 0, ["cancelled"]), (7, 1, [])])
+def test_cancelled_job_with_covers_missed_is_repaired_only_for_a_later_slot(lost_minute, calls, left_out):
+    cancelled = run(5 * M, "failed", error="cancelled by ann")
+    missing = {"failed": True, "failures": [5 * M], "lost": [lost(lost_minute, lost_minute)]}
+    plan = plan_of(job(cancelled, **missing, **registered(covers_missed=True)))
+    assert (plan.calls, plan.left_out) == (calls, left_out)
+
+
 @pytest.mark.parametrize(("has_restarted", "runners"), [(False, {"a"}), (True, set())])
 def test_interrupted_call_cannot_still_run_on_an_instance_that_has_restarted(scripted, has_restarted, runners):
     heartbeat_ms = scripted.wall_ms() + (-1000 if has_restarted else 1000)
@@ -168,6 +185,49 @@ def test_job_that_its_instance_cannot_run_waits_for_another(scripted):
     assert plan_repair(scripted).jobs[0].waits_for is None
     scripted.update("job", unrunnable=["1", "It lacks an argument."])
     assert plan_repair(scripted).jobs[0].waits_for == "instance"
+
+
+def test_job_waits_for_the_end_of_its_handlers_pause(scripted):
+    scripted.put("job", Every(hours=1))
+    scripted.lose("job", START)
+    scripted.pause_handler("remind")
+    assert plan_repair(scripted).jobs[0].waits_for == "pause"
+
+
+def test_failed_one_off_has_no_plan_while_its_rerun_is_running(scripted):
+    scripted.put("job", At(START))
+    stored_runs.run(scripted.store, "job", "failed")
+    scripted.rerun("job", START, "running")
+    assert plan_repair(scripted).jobs == []
+    progress = read_progress(scripted.store, MISSING, 10)
+    assert (progress.jobs, progress.running, progress.unqueued) == (["job"], 1, 0)
+
+
+def test_repair_that_queues_nothing_is_not_in_the_audit_log(scripted):
+    add_lost_slot(scripted)
+    for _ in range(2):
+        queue_repair(scripted.store, plan_repair(scripted), **OPERATOR)
+    assert [entry.action for entry in scripted.store.audit_log()] == ["rerun"]
+
+
+def test_progress_counts_a_failure_that_follows_the_queued_reruns(scripted):
+    add_lost_slot(scripted)
+    queue_repair(scripted.store, plan_repair(scripted), **OPERATOR)
+    scripted.run("job", "failed")
+    progress = read_progress(scripted.store, MISSING, 10)
+    assert (progress.queued, progress.unqueued) == (1, 1)
+
+
+@pytest.mark.parametrize("running", [0, 1])
+def test_progress_names_no_obstacle_for_reruns_that_only_wait_their_turn(scripted, running):
+    add_lost_slot(scripted)
+    scripted.run("job", "failed")
+    queue_repair(scripted.store, plan_repair(scripted), **OPERATOR)
+    scripted.sleep(1)
+    if running:
+        stored_runs.run_queued(scripted.store, "job", "running")
+    progress = read_progress(scripted.store, MISSING, 10)
+    assert (progress.running, progress.queued, progress.waiting) == (running, 2 - running, {})
 
 
 def test_progress_leaves_out_a_job_that_needs_no_call(scripted):
