@@ -18,6 +18,8 @@ ENDED = Every(60, end=from_ms(8 * M)).describe()
     [
         (job(text="Custom()", skipped=[8 * M, "missed", 1]), 8, True),
         (stored_job(), 11, False),
+        (stored_job(text="every 5 min", since=0, due=15 * M), 5, True),
+        (stored_job(text="every 5 min", since=0, due=15 * M), 7, False),
         (stored_job(text=ENDED), 7, True),
         (job(since=0, due=10 * M, paused=[None, 0, "ann", ""]), 10, False),
         (stored_job(since=0, due=7 * M, text=ENDED, handler="send"), 7, True),

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from leaselib import Every, Scheduler, StoreError
+from leaselib import At, Every, Scheduler, StoreError, overview
 from leaselib._model.metadata import REQUEST_KEY_PREFIX
 from leaselib._model.registry import StoredDefinition
 from leaselib._model.requests import GetJobStates, GetRun, UpdateJobMetadata
@@ -14,10 +14,11 @@ from leaselib._operations.manual_runs.caller_wait import CallerWait
 from leaselib._operations.manual_runs.dead_runs import TakeoverWait, does_requested_work
 from leaselib._operations.manual_runs.extra_runs import ExtraRuns
 from leaselib._operations.manual_runs.refusals import MAX_PENDING_REQUESTS
+from leaselib._operations.manual_runs.reruns import Reruns
 from leaselib._util.clock import to_ms
 from leaselib.testing._clock import VirtualClock
 from tests.support import stored_runs
-from tests.support.job_records import HOURLY, START
+from tests.support.job_records import HOUR, HOURLY, START
 from tests.support.job_states import M, job, queued, run, stored_job
 from tests.support.scripted_records import ALWAYS, malformed, outage
 
@@ -84,6 +85,25 @@ def test_caller_outwaits_an_outage(scripted, store):
     assert store.run_now("job").status == "success"
 
 
+def test_caller_outwaits_an_outage_that_begins_as_soon_as_its_request_is_stored(scripted, store):
+    store.before(UpdateJobMetadata, lambda _: store.fail(GetJobStates, outage()))
+    scripted.on_wait = [lambda: None, partial(serve, scripted)]
+    assert store.run_now("job").status == "success"
+
+
+def test_caller_waits_for_a_new_instance_that_is_slow_to_register_the_job(scripted):
+    two_seconds = [lambda: None] * 20
+    scripted.on_wait = [*two_seconds, partial(scripted.register, "job"), partial(serve, scripted)]
+    assert scripted.store.run_now("job").status == "success"
+
+
+def test_one_off_that_starts_before_the_extra_run_is_not_said_to_run_again(scripted, caplog):
+    scripted.put("job", At(START))
+    scripted.on_wait = [partial(stored_runs.run, scripted.store, "job"), partial(serve, scripted)]
+    assert scripted.store.run_now("job").status == "success"
+    assert "will run again" not in caplog.text
+
+
 def test_lasting_error_withdraws_the_request(scripted, store):
     scripted.on_wait = [lambda: store.fail(GetJobStates, malformed())]
     with pytest.raises(StoreError, match="malformed"):
@@ -116,6 +136,55 @@ def test_success_can_be_repeated_beside_a_run_that_may_overlap(scripted):
     assert scripted.store.rerun("job", slot).status == "success"
 
 
+def test_success_can_be_repeated_after_its_job_has_become_a_waiting_one_off(scripted):
+    scripted.put("job", Every(hours=1))
+    scripted.set_time(1)
+    stored_runs.run(scripted.store, "job")
+    scripted.store.put_job("job", "remind", At(START + 5 * HOUR))
+    scripted.on_wait = [partial(serve, scripted)]
+    assert scripted.store.rerun("job", START + HOUR).status == "success"
+
+
+@pytest.mark.parametrize(
+    ("history", "warning"), [("lost", ""), ("repaired", "has already succeeded"), ("hung", "A hung call may still")]
+)
+def test_rerun_of_a_named_slot_warns_only_if_the_work_may_be_done_twice(scripted, store, caplog, history, warning):
+    scripted.lose("job", START)
+    if history == "repaired":
+        scripted.rerun("job", START, "success")
+    elif history == "hung":
+        scripted.start("a", hung_calls=(("job", to_ms(START)),))
+    scripted.on_wait = [partial(serve, scripted)]
+    assert store.rerun("job", START).status == "success"
+    assert len(caplog.messages) == bool(warning)
+    assert warning in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["no run", "scheduled", "extra"])
+def test_refusal_of_an_unlisted_slot_mentions_extra_runs_only_for_an_extra_run(scripted, store, kind):
+    scripted.set_time(1)
+    if kind == "scheduled":
+        stored_runs.run(store, "job", "failed")
+        store.dismiss("job", START + HOUR)
+    elif kind == "extra":
+        extra = {"reason": "manual", "run_input": RunInput(is_extra=True).encode()}
+        stored_runs.run(store, "job", "failed", **extra)
+    scripted.set_time(2)
+    stored_runs.run(store, "job", slot_ms=scripted.wall_ms())
+    with pytest.raises(StoreError, match="is not listed as missing") as raised:
+        Reruns(store, actor="ann", reason="", timeout=10).rerun("job", START + HOUR, 1, only_if_missing=True)
+    assert ("An extra run is never listed" in str(raised.value)) == (kind == "extra")
+
+
+def test_slot_is_not_rerun_beside_its_own_run_even_if_runs_may_overlap(scripted):
+    scripted.register("job", overlap="allow")
+    scripted.set_time(1)
+    stored_runs.run(scripted.store, "job", "running")
+    scripted.on_wait = [partial(serve, scripted)]
+    with pytest.raises(StoreError, match="has not finished"):
+        scripted.store.rerun("job", START + HOUR)
+
+
 def test_slot_is_not_rerun_twice_at_once_even_if_runs_may_overlap(scripted):
     scripted.register("job", overlap="allow")
     scripted.lose("job", START)
@@ -143,6 +212,27 @@ def test_request_is_refused_if_a_continued_run_outlasts_the_wait(scripted, store
         store.run_now("job", wait=1)
 
 
+def test_rerun_of_another_slot_starts_after_the_continued_run(scripted, store, dead_run):
+    scripted.lose("job", START)
+    scripted.on_wait = [
+        partial(take_over, store, dead_run),
+        partial(store.finish, "job", dead_run[1], "second", "success"),
+        partial(serve, scripted),
+    ]
+    rerun = store.rerun("job", START)
+    assert (rerun.status, len(store.runs("job"))) == ("success", 2)
+
+
+def test_continued_run_that_fails_at_once_is_not_followed_by_a_rerun(scripted, store, dead_run):
+    def continue_and_fail():
+        take_over(store, dead_run)
+        store.finish("job", dead_run[1], "second", "failed")
+
+    scripted.on_wait = [continue_and_fail, partial(serve, scripted)]
+    continued = store.rerun("job", dead_run[1])
+    assert (continued.status, continued.attempt, len(store.runs("job"))) == ("failed", 2, 1)
+
+
 def test_own_run_is_refused_if_an_instance_continues_the_work(scripted, store, dead_run):
     scripted.update("job", ignores_slot=True)
     scripted.on_wait = [partial(take_over, store, dead_run)]
@@ -159,6 +249,15 @@ def test_own_run_is_refused_if_no_instance_starts_the_due_slot(scripted, store):
     scripted.set_time(1, 0, 5)
     with pytest.raises(StoreError, match="has a due slot that must start first"):
         prepare_own_run(store)
+
+
+def test_own_run_lists_the_due_slots_as_lost_although_a_rival_writes_first(scripted, store):
+    scripted.stop("a")
+    scripted.set_time(2, 30)
+    store.before(UpdateJobMetadata, lambda _: stored_runs.run(store, "job"))
+    prepare_own_run(store)
+    (view,) = overview(store, ["job"])
+    assert [(lost.first, lost.count) for lost in view.lost] == [(START + 2 * HOUR, 1)]
 
 
 @pytest.fixture
@@ -206,6 +305,11 @@ def test_dead_run_does_the_requested_work_if_the_current_definition_is_malformed
     former = RunInput(definition=stored_job().metadata["stored"]).encode()
     dead = run(M, "running")._replace(run_input=former)
     assert does_requested_work(stored_job(dead, stored="{"), dead, None, has_no_context=True)
+
+
+def test_dead_run_does_the_requested_work_if_its_job_was_in_code_when_it_began():
+    dead = run(M, "running")
+    assert does_requested_work(stored_job(dead), dead, None, has_no_context=True)
 
 
 @pytest.mark.parametrize(
