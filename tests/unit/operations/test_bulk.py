@@ -81,6 +81,14 @@ def test_rerun_leaves_out_jobs_that_must_not_start(store):
     assert (result.runs, result.skipped) == (0, {"running": 1, "waiting": 1})
 
 
+def test_rerun_leaves_out_a_cancelled_one_off_that_is_running_again(store):
+    store.put_job("job", "remind", At(store.now() - timedelta(hours=1)))
+    run(store, "job", "failed", error="cancelled by ann")
+    run(store, "job", "running", slot_ms=to_ms(store.now()), reason="manual", sets_due=False)
+    result = bulk(store).rerun(FAILED)
+    assert (result.runs, result.skipped) == (0, {"running": 1})
+
+
 @pytest.mark.parametrize("target", [{"job": "job"}, {"handler": "remind"}, {}], ids=str)
 def test_rerun_is_queued_under_every_kind_of_pause(store, target):
     add_failed(store, "job")
@@ -225,6 +233,14 @@ def test_pause_by_prefix_outlives_a_pause_of_all_jobs(store, clock, all_first):
     store.resume(bulk_only=True)
     assert paused(store, "a:1", "b:1") == ["a:1"]
     assert bulk(store).resume(Selection(prefix="a:")).changed == 1
+
+
+@pytest.mark.parametrize("shorter", [{}, {"job": "a:1"}], ids=["all jobs", "one job"])
+def test_pause_by_prefix_extends_a_shorter_pause(store, shorter):
+    store.put_job("a:1", "remind", FUTURE)
+    store.pause(**shorter, until="1h")
+    bulk(store).pause(Selection(prefix="a:"), FUTURE.when)
+    assert store.status(["a:1"])[0].paused.until == FUTURE.when
 
 
 @pytest.mark.parametrize("selection", [Selection(), Selection(prefix="in")])

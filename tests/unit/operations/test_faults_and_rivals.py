@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError
-from leaselib._model.requests import Cancel, GetJobStates, GetRun, Purge, UpdateJobMetadata
+from leaselib._model.requests import Cancel, GetJobStates, GetRun, Ping, Purge, UpdateJobMetadata
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.creation_clock import MAX_AGE_MS, CreationClock
 from leaselib._operations.results import MAX_KEPT_ERRORS
@@ -13,7 +13,7 @@ from leaselib._operations.updates import MIN_TRIES, Change, update_job
 from tests.support import stored_runs
 from tests.support.job_records import HOUR, START
 from tests.support.job_states import M, lost, queued
-from tests.support.scripted_records import malformed, outage
+from tests.support.scripted_records import ALWAYS, malformed, outage
 
 LATER = At(START + HOUR)
 LOCKED = StoreError("The job is locked.", transient=True, locked=True)
@@ -42,6 +42,14 @@ def test_job_with_a_malformed_run_can_be_paused(store, job, paused):
     assert store.pause(job) == paused == paused_jobs(store)
 
 
+@pytest.mark.parametrize("error", [StoreError("Access is denied."), outage("good")])
+def test_pause_is_not_written_if_a_read_fails_for_another_reason_than_a_malformed_run(store, error):
+    store.fail(GetJobStates, error, skip=1)  # The first read only checks the name.
+    with pytest.raises(StoreError, match=str(error)):
+        store.pause("good")
+    assert paused_jobs(store) == []
+
+
 @pytest.mark.parametrize("obstacle", ["outage", "write", "selection"])
 def test_bulk_pause_reports_an_unreadable_job_that_it_leaves_as_it_is(store, obstacle):
     selection = Selection(names=["bad"], state="failed" if obstacle == "selection" else None)
@@ -64,6 +72,16 @@ def test_bulk_action_counts_all_errors_but_keeps_few_messages(store):
     store.damage(*names)
     errors = bulk(store).dismiss(Selection(names=names)).errors
     assert (errors.count, len(errors.messages)) == (len(names), MAX_KEPT_ERRORS)
+
+
+def test_lagging_replicas_do_not_hide_the_errors_of_a_bulk_action(store):
+    def time_out(ping):
+        if ping.write:
+            raise StoreError("No replica has confirmed the write.", transient=True)
+
+    store.wait_replicas = 1
+    store.before(Ping, time_out, times=ALWAYS)
+    assert bulk(store).dismiss(Selection(names=["bad"])).errors.messages == ["Job 'bad': A run is malformed."]
 
 
 def test_malformed_job_is_an_error_for_get_job_and_a_warning_for_find_jobs(store, caplog):
@@ -92,18 +110,48 @@ def test_cancel_all_cancels_the_other_runs_before_it_reports_an_unreadable_job(s
     assert scripted.store.runs("good")[0].error.startswith("cancelled")
 
 
+@pytest.mark.parametrize(("work", "actions"), [("run", ["cancel"]), ("queued rerun", ["cancel"]), (None, [])])
+def test_cancel_all_is_in_the_audit_log_if_it_has_stopped_any_work(scripted, work, actions):
+    scripted.register("job")
+    if work == "run":
+        scripted.run("job", None)
+    elif work == "queued rerun":
+        scripted.update("job", **queued(M))
+    scripted.store.cancel_all()
+    assert [entry.action for entry in scripted.store.audit_log()] == actions
+
+
 def test_run_that_ends_just_before_its_cancellation_is_not_reported_as_cancelled(scripted):
     key = scripted.run("job", None)
     scripted.store.before(Cancel, lambda _: scripted.store.finish(*key, "success"))
     assert (scripted.store.cancel("job"), scripted.store.audit_log()) == ([], [])
 
 
-def test_purge_does_not_name_old_failures_that_a_rival_has_dismissed(scripted):
+def test_purge_does_not_name_old_failures_that_a_rival_has_dismissed(scripted, caplog):
     scripted.register("job")
     scripted.update("job", lost=[lost(1, 1, "failed"), lost(2, 2)], lost_at=1)
     scripted.store.before(Purge, lambda _: scripted.update("job", lost=[lost(2, 2)], lost_at=2))
     scripted.store.purge("job")
     assert scripted.metadata("job")["lost_at"] == 2
+    assert "has dropped these slots" not in caplog.text
+
+
+@pytest.mark.parametrize("is_in_history", [True, False])
+def test_purge_names_the_failed_slot_that_it_drops(scripted, caplog, is_in_history):
+    scripted.register("job")
+    scripted.set_time(1)
+    if is_in_history:
+        scripted.run("job", "failed")
+    else:
+        scripted.lose("job", START + HOUR, "failed")
+    scripted.store.purge("job")
+    assert "has dropped these slots from its missing work: 2026-03-02T01:00" in caplog.text
+
+
+def test_purge_succeeds_although_its_job_stays_unreadable(scripted):
+    scripted.run("job")
+    scripted.store.damage("job")
+    assert scripted.store.purge("job") == 1
 
 
 def test_schedule_of_a_job_with_a_malformed_run_can_be_reset(scripted):

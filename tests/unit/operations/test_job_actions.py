@@ -60,6 +60,24 @@ def test_bulk_pause_never_shortens_a_pause_and_can_be_undone(store, own, bulk):
     assert store.resume() == ["code"]
 
 
+def test_end_of_a_bulk_pause_returns_only_the_jobs_that_it_has_changed(store):
+    store.pause("code")
+    store.pause()
+    assert store.resume(bulk_only=True) == ["stored"]
+
+
+@pytest.mark.parametrize(("is_hidden", "count"), [(False, 2), (True, 1)])
+def test_bulk_pause_counts_only_listed_jobs_in_its_warning_about_lost_slots(store, caplog, is_hidden, count):
+    now_ms, day_ms = to_ms(NOW), 86_400_000
+    overdue = {"since": now_ms - 4 * day_ms, "due": NEW_YORK.next_ms(now_ms - 3 * day_ms)}
+    for job in ("code", "stored"):
+        store.send_request(UpdateJobMetadata.of(job, overdue))
+    if is_hidden:
+        store.send_request(UpdateJobMetadata.of("code", {"removed": now_ms, "expires": now_ms + day_ms}))
+    store.pause()
+    assert f"{count} of the paused jobs had slots that no instance had started" in caplog.text
+
+
 def test_bulk_pause_keeps_a_pause_that_is_set_concurrently(store, monkeypatch):
     pending = ["code"]
 
@@ -130,6 +148,13 @@ def test_purge_unlists_only_a_job_that_nothing_defines(store):
     assert store.jobs() == ["held", "running", "stored"]
 
 
+def test_purge_does_not_unlist_a_job_of_a_scheduler_that_has_yet_to_start(store, caplog):
+    scheduler = Scheduler(store)
+    scheduler.add(lambda: None, NEW_YORK, name="code")
+    store.purge("code")
+    assert (store.jobs(), caplog.messages) == (["code", "stored"], [])
+
+
 def test_purge_warns_only_when_it_removes_a_job_in_code(store, caplog):
     register_instance(store, "api-1", {"held": "every 1 h"}, to_ms(NOW))
     store.claim("undefined", NOW, "token", "api-1")
@@ -138,6 +163,11 @@ def test_purge_warns_only_when_it_removes_a_job_in_code(store, caplog):
         store.purge(job, force=True)
     (message,) = caplog.messages
     assert message.startswith("No running instance has job 'code', so the purge has also removed it")
+
+
+def test_unknown_job_in_a_small_store_is_answered_with_the_choices(store):
+    with pytest.raises(ConfigurationError, match=r"no job 'unheard-of'\. Choose from: code, stored\.$"):
+        store.pause("unheard-of")
 
 
 def test_run_of_a_deleted_job_can_be_cancelled(store):

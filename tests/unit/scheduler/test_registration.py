@@ -72,6 +72,28 @@ def test_rerunning_a_notebook_cell_removes_the_earlier_job(tmp_path, decorator):
         assert (list(earlier.jobs), list(later.jobs)) == ([], ["sync"])
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "is_removed"),
+    [("memory://", "memory://", True), ("memory://", "sqlite:///a.db", False), ("sqlite:///a.db", "memory://", False)],
+)
+def test_redefined_function_leaves_another_store_only_if_both_are_in_memory(monkeypatch, first, second, is_removed):
+    monkeypatch.setattr(Scheduler, "runner", "started")  # No store is contacted.
+    earlier, later = Scheduler(first), Scheduler(second)
+    names = {}
+    for scheduler in (earlier, later):
+        names["scheduler"] = scheduler
+        exec("@scheduler.every(days=300)\ndef sync(): ...", names)
+    assert list(earlier.jobs) == ([] if is_removed else ["sync"])
+
+
+def test_replace_leaves_the_job_of_a_scheduler_that_is_not_running():
+    store = MemoryStore()
+    earlier, later = Scheduler(store), Scheduler(store)
+    earlier.add(print, RARELY)
+    later.add(print, RARELY, replace=True)
+    assert list(earlier.jobs) == ["print"]
+
+
 def test_interactive_session_warns_about_a_job_on_an_earlier_scheduler(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(sys, "ps1", "In : ", raising=False)
     url = f"sqlite:///{tmp_path}/jobs.db"
