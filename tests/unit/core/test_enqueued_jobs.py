@@ -4,6 +4,7 @@ import pytest
 
 from leaselib import At, Scheduler
 from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import fail_requests, locked
 from tests.support.harness import Delivery, Work, World, lost_request
 
 ROUND_TRIP_MS = 20
@@ -71,6 +72,57 @@ def test_job_does_not_start_after_a_stop():
     instance.stop()
     world.advance(2_000)
     assert world.sent("claim") == []
+
+
+def test_stopping_instance_does_not_give_up_a_job_that_has_become_late():
+    world, instance = idle_worker()
+    instance.add_handler("send", max_late=1, catch_up=0)
+    enqueue(world, instance)
+    world.advance(ROUND_TRIP_MS // 2)
+    instance.stop()
+    instance.freeze(2_000)
+    world.advance(3_000)
+    successor = world.instance(name="successor")
+    successor.add_handler("send")
+    world.advance(1_000)
+    assert (instance.events(), successor.summary()) == ([], [("start", "scheduled")])
+
+
+def test_job_that_is_locked_at_first_starts_after_a_later_poll():
+    world, instance = idle_worker()
+    world.inject(Delivery(error=locked(), affects=lambda request: request.kind == "states"), times=1)
+    enqueue(world, instance)
+    world.advance(2_000)
+    assert instance.summary() == [("start", "scheduled")]
+
+
+def fail_polls(world):
+    fail_requests(world, locked("index"), lambda request: request.kind in ("find_jobs", "list_entries"))
+
+
+def test_job_of_a_sharded_store_does_not_start_while_the_pause_of_its_handler_cannot_be_read():
+    world, instance = idle_worker(shard="node")
+    world.store.pause(handler="send")
+    fail_polls(world)
+    enqueue(world, instance)
+    world.advance(2_000)
+    assert instance.events("start") == []
+
+
+def test_job_does_not_overtake_a_backlog_while_the_polls_fail():
+    world, instance = idle_worker(workers=1)
+    world.work = lambda instance, attempt: Work(200)
+    older = [f"older{number:02}" for number in range(20)]
+    for name in older:
+        world.store.put_job(name, "send", At(from_ms(world.store_ms)))
+    while not instance.events("start"):
+        world.advance(10)
+    fail_polls(world)
+    enqueue(world, instance)
+    world.advance(4_000)
+    world.restore()
+    world.advance(5_000)
+    assert [event.job for event in instance.events("start")] == [*older, "job"]
 
 
 @pytest.mark.parametrize(("delay", "is_announced"), [(0, True), (60, False)])

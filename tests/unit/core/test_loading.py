@@ -2,11 +2,13 @@
 
 import pytest
 
-from leaselib import At
-from leaselib._core import Timing
+from leaselib import At, Every, overview
+from leaselib._core import InstanceState, Timing, WorkerCapacity
 from leaselib._core.io import outbox
 from leaselib._core.jobs import loading
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
+from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, transient_error
 
@@ -89,3 +91,71 @@ def test_manual_run_does_not_wait_for_a_job_that_cannot_be_loaded():
     a.run_now()
     world.advance(500)
     assert a.manual_outcomes == ["won"]
+
+
+def test_new_schedule_is_found_by_the_periodic_refresh_if_the_audit_log_cannot_be_read():
+    world = World()
+    state = InstanceState("a", WorkerCapacity(4), Timing(job_refresh_interval_ms=10_000))
+    a = world.instance(without_catch_up(every=3_600), workers=state)
+    world.advance(1_000)
+    fail_requests(world, locked(), lambda request: request.kind == "list_entries")
+    world.store.reschedule("job", Every(20))
+    world.advance(20_000)
+    assert [event.slot_ms for event in a.events("start")] == [START_MS + 20_000]
+
+
+def test_malformed_record_is_reported_although_the_store_fails_later_in_the_same_batch():
+    class MalformedAndThenDown(Delivery):
+        def error_of(self, request):
+            return StoreError("malformed", job="job") if request.is_load else transient_error("connection reset")
+
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    world.inject(MalformedAndThenDown())
+    a.freeze(5_000)  # The query then shares its batch with the polls.
+    reload(a)
+    world.advance(6_000)
+    assert [(event.job, event.reason) for event in a.events("store_error")] == [
+        (None, "unreachable"),
+        ("job", "malformed"),
+    ]
+
+
+def test_instance_without_the_handler_keeps_the_reason_why_a_job_cannot_run():
+    world = World()
+    world.store.put_job("job", "send", At(from_ms(START_MS)), kwargs={"unknown": 1})
+    world.instance().add_handler(function=lambda: None)
+    other = world.instance(name="other")
+    other.add_handler("sync")
+    world.advance(100)
+    reload(other)
+    world.advance(100)
+    (view,) = overview(world.store, ["job"])
+    assert "unknown" in str(view.unrunnable)
+
+
+def test_record_that_names_a_handler_but_has_no_definition_is_left_alone():
+    world = World()
+    world.store.put_job("job", "send", At(from_ms(START_MS)))
+    world.store.send_request(UpdateJobMetadata.of("job", {"version": None, "stored": None}))
+    before = dict(world.metadata())
+    a = world.instance()
+    a.add_handler()
+    world.advance(100)
+    assert (a.events(), a.warnings, world.metadata()) == ([], [], before)
+
+
+def test_warnings_about_jobs_that_cannot_run_end_when_they_say_so(monkeypatch):
+    monkeypatch.setattr(loading, "MAX_REPORTED_PROBLEMS", 2)
+    world = World()
+    for name in "xyz":
+        world.store.put_job(name, name, At(from_ms(START_MS)), kwargs={f"unknown_{name}": 1})
+    a = world.instance()
+    for name in "xyz":
+        a.add_handler(name, lambda: None)
+    world.advance(100)
+    assert [warning.rpartition(". ")[2] for warning in a.warnings] == [
+        "Further warnings with the same cause are omitted.",
+        "Further warnings of this kind are omitted.",
+    ]

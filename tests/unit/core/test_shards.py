@@ -141,3 +141,32 @@ def test_backlog_that_waits_on_a_slow_shard_is_scanned_once_per_round():
     world.requests.clear()
     world.advance(3_000)
     assert len([sent for sent in world.sent("find_jobs") if sent.body.index_name == "due"]) == 3
+
+
+@pytest.mark.parametrize("delivery", [SHARD_DOWN, Delivery(back_ms=4_000)], ids=["down", "silent since the start"])
+def test_stored_job_starts_although_the_first_shard_does_not_respond(delivery):
+    world = World()
+    if delivery.error is None:
+        world.inject(delivery, of="a1")
+    first, second = two_shards(world, [without_catch_up(every=1)], [])
+    first.add_handler()
+    world.advance(100)
+    world.inject(delivery, of="a1")
+    world.advance(1_000)
+    world.store.put_job("stored", "send", At(from_ms(world.store_ms)))
+    world.advance(2_000)
+    assert started(second) == ["stored"]
+
+
+def test_backlog_does_not_wait_for_the_jobs_that_a_slow_shard_is_loading():
+    world = World()
+    first, second = two_shards(world, [], [without_catch_up()], workers=1)
+    world.advance(100)
+    world.inject(Delivery(back_ms=4_000), of="a2")
+    second.decide(lambda _: second.coordinator.refresh_job("job"))
+    world.advance(SLOW_BATCH_MS + 1)
+    for number in range(20):
+        world.store.put_job(f"job{number:02}", "send", At(from_ms(START_MS)))
+    first.add_handler()
+    world.advance(100)
+    assert len(started(first)) == 20

@@ -58,6 +58,16 @@ def test_failed_update_is_repeated_later_if_the_error_needs_an_operator(transien
     assert (second.sent_ms - first.sent_ms, a.summary("skip")) == (delay_ms, [("skip", "missed")])
 
 
+def test_failed_update_does_not_keep_another_job_from_starting():
+    world = after_downtime()
+    world.inject(Delivery(error=StoreError("refused", job="job")), "update_metadata", times=1)
+    a = world.instance(spec())
+    world.advance(100)
+    a.add(spec("other"))
+    world.advance(100)
+    assert [event.job for event in a.events("start")] == ["other"]
+
+
 @pytest.mark.parametrize("change", ["stop", "remove"])
 def test_slot_is_not_claimed_if_the_job_has_ended_while_its_skips_were_recorded(change):
     world = after_downtime()

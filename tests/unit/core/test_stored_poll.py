@@ -1,11 +1,15 @@
 """The polls for stored jobs, when they span pages, shards, a stop or a change of the clock."""
 
+import pytest
+
 from leaselib import At, Every
+from leaselib._core import shard
 from leaselib._core.stored_poll import due_scan, unfinished_jobs
 from leaselib._core.stored_poll.rewind import StoredJobRewind
 from leaselib._util.clock import from_ms
+from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, MINUTE_MS, TAKEOVER_BOUND_MS, hourly, without_catch_up
-from tests.support.harness import START_MS, Delivery, Work, World
+from tests.support.harness import START_MS, Delivery, Work, World, lost_request
 from tests.support.stored_runs import run
 
 
@@ -161,3 +165,105 @@ def test_each_suspension_defers_a_takeover_because_the_runner_may_have_been_susp
         assert backup.events("start") == []
     world.advance(TAKEOVER_BOUND_MS)
     assert backup.summary("start") == [("start", "takeover")]
+
+
+def started(instance):
+    return [event.job for event in instance.events("start")]
+
+
+def test_due_time_is_corrected_after_a_step_of_the_clock_although_the_first_read_of_the_job_fails():
+    world = World()
+    world.store_offset_ms = 60 * MINUTE_MS
+    world.store.put_job("job", "send", Every(10))
+    a = worker(world)
+    world.advance(100)
+    world.store_offset_ms = 0
+    world.inject(lost_request(), "states", times=1)
+    world.advance(11_000)
+    assert [event.slot_ms for event in a.events("start")] == [START_MS + 10_000]
+
+
+def test_job_that_has_run_leaves_room_to_load_another_ahead_of_its_time(monkeypatch):
+    monkeypatch.setattr(due_scan, "MAX_EARLY_JOBS", 1)
+    world = World()
+    world.store.put_job("hourly", "send", Every(hours=1, start=from_ms(START_MS + 1_000)))
+    world.store.put_job("once", "send", At(from_ms(START_MS + 5_500)))
+    a = worker(world)
+    world.advance(5_500)
+    assert started(a) == ["hourly", "once"]
+
+
+@pytest.mark.parametrize("obstacle", ["pages of jobs that cannot start", "full queue"])
+def test_older_job_that_is_stored_during_a_backlog_starts_next(obstacle, monkeypatch):
+    world = world_with_due_jobs(5)
+    world.work = lambda instance, attempt: Work(3_000)
+    in_code = []
+    if obstacle == "full queue":
+        monkeypatch.setattr(shard, "MAX_WAITING_JOBS", 2)
+    else:
+        monkeypatch.setattr(due_scan, "PAGE_SIZE", 2)
+        in_code = [without_catch_up("job2"), without_catch_up("job3")]  # These hide the stored jobs of their names.
+    a = worker(world, *in_code, workers=1)
+    world.advance(100)
+    world.store.put_job("older", "send", At(from_ms(START_MS - 1_000)))
+    world.advance(3_000)
+    assert started(a) == ["job0", "older"]
+
+
+def test_job_that_is_moved_to_an_earlier_time_does_not_wait_for_the_retry_of_its_old_claim():
+    world = world_with_due_jobs(1)
+    world.inject(Delivery(error=StoreError("malformed", job="job0")), "claim", times=1)
+    a = worker(world)
+    world.advance(100)
+    world.store.put_job("job0", "send", At(from_ms(START_MS - 1_000)))
+    world.advance(2_000)
+    assert [event.slot_ms for event in a.events("start")] == [START_MS - 1_000]
+
+
+def test_run_that_is_claimed_while_the_pause_of_its_handler_is_read_is_not_interrupted():
+    world = World()
+    world.store.put_job("job", "send", At(from_ms(START_MS + 2_000)))
+    a = worker(world)
+    world.advance(1_500)
+    world.store.pause(handler="send")
+    world.advance(500)  # The next poll shares its batch with the claim.
+    assert a.summary() == [("start", "scheduled"), ("success", None)]
+
+
+def test_newer_instance_continues_a_handed_over_run_after_the_next_poll():
+    world = world_with_due_jobs(1)
+    world.work = lambda instance, attempt: Work(600_000, abort_delay_ms=0)
+    old = worker(world, name="old")
+    world.advance(100)
+    new = worker(world, name="new")
+    world.advance(100)
+    old.stop()
+    world.advance(1_500)
+    assert new.summary("start") == [("start", "hand-over")]
+
+
+def test_slot_that_replaces_a_dead_run_moves_ahead_of_a_backlog():
+    world = World()
+    world.work = lambda instance, attempt: Work(5_000)
+    world.store.put_job("job", "send", Every(hours=1, start=from_ms(START_MS + 2_000)), overlap="allow")
+    run(world.store, "job", "running", slot_ms=START_MS, reason="manual", sets_due=False, lease_ms=3_000)
+    for name in ("first", "second"):
+        world.store.put_job(name, "send", At(from_ms(START_MS)))
+    a = worker(world, workers=1)
+    world.advance(5_000)
+    assert [(event.job, event.reason) for event in a.events("start")] == [("first", "scheduled"), ("job", "scheduled")]
+
+
+def test_takeover_leaves_the_slots_of_a_job_that_has_moved_to_another_handler():
+    world = World()
+    world.store.put_job("job", "send", Every(1))
+    world.advance(1_000)
+    run(world.store, "job", "released")
+    world.store.put_job("job", "other", Every(10))
+    world.advance(15_000)
+    a = worker(world)
+    world.advance(100)
+    assert a.summary("start", "skip") == [("start", "hand-over")]
+    b = worker(world, handlers=("other",), name="b")
+    world.advance(100)
+    assert [event.slot_ms for event in b.events("start")] == [START_MS + 10_000]
