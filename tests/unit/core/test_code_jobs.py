@@ -2,8 +2,10 @@
 
 import pytest
 
-from leaselib import At
+from leaselib import At, Every
+from leaselib._model.missing.work import MissingWork
 from leaselib._util.clock import from_ms
+from tests.support import stored_runs
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, locked, without_catch_up
 from tests.support.harness import START_MS, Work, World, spec
 from tests.unit.core.faulty_schedule import FaultySchedule
@@ -58,6 +60,17 @@ def test_overdue_slots_are_listed_although_the_new_schedule_has_ended():
     assert [(event.name, event.slot_ms, event.count) for event in a.events()] == [("skip", SLOT_MS, 2)]
 
 
+def test_due_slot_of_a_new_schedule_does_not_wait_for_an_instance_with_the_old_one():
+    world = World()
+    old = world.instance(spec(), name="old")
+    world.advance(MINUTE_MS - 500)
+    old.kill()  # It counts as running for a while.
+    world.advance(1_000)
+    a = world.instance(spec()._replace(schedule=At(from_ms(SLOT_MS + 500))))
+    world.advance(100)
+    assert [event.slot_ms for event in a.events("start")] == [SLOT_MS + 500]
+
+
 def test_new_schedule_reports_nothing_for_old_slots_that_were_paused():
     world = after_old_release(spec(), 0)
     world.store.pause("job")
@@ -105,3 +118,23 @@ def test_manual_run_does_not_wait_for_a_schedule_that_raises():
     a.run_now()
     world.advance(100)
     assert (len(a.errors), a.manual_outcomes) == (1, ["won"])
+
+
+def test_success_of_a_release_without_covers_missed_does_not_make_up_for_lost_slots():
+    world = after_old_release(spec(), 2 * MINUTE_MS)
+    for job in (spec(), spec(covers_missed=True)):
+        instance = world.instance(job)
+        world.advance(2_000)
+        instance.kill()
+        assert list(MissingWork(stored_runs.state_of(world.store, "job")).slots()) == [SLOT_MS]
+
+
+def test_job_in_code_leaves_the_failures_of_a_stored_job_of_its_name_alone():
+    world = World()
+    world.store.put_job("job", "send", Every(60))
+    world.advance(3 * MINUTE_MS)
+    for _ in range(3):
+        stored_runs.run(world.store, "job", "failed")
+    world.instance(spec(every=3_600, history_size=2))
+    world.advance(100)
+    assert world.metadata()["failures"] == [SLOT_MS, SLOT_MS + MINUTE_MS, SLOT_MS + 2 * MINUTE_MS]

@@ -37,11 +37,11 @@ class Site(World):
         self.calls.append((attempt.record.job, self.now_ms - SLOT_MS))
         return Work()
 
-    def start(self, share=0.99, **changed_options):
+    def start(self, share=0.99, shard="", **changed_options):
         """Start an instance. By default, it waits out nearly all of each jitter."""
         name = f"instance-{len(self.instances)}"
         state = InstanceState(name, WorkerCapacity(4), self.timing, info={"since": self.store_ms})
-        instance = self.instance(name=name, workers=state, share=share, start=False)
+        instance = self.instance(name=name, workers=state, share=share, start=False, shard=shard)
         options = self.options | changed_options
         if self.is_stored:
             instance.add_handler(**options)
@@ -205,6 +205,34 @@ def test_inherited_slot_waits_for_a_thread_beyond_its_jitter():
     assert site.calls == []
     capacity.reserved = 0
     assert site.outcome() == (1, False)
+
+
+@pytest.mark.parametrize(
+    ("shard", "failed_batches"), [("node", 0), ("", 1)], ids=["sharded store", "failed connection"]
+)
+def test_start_of_the_new_instance_does_not_count_as_downtime(shard, failed_batches):
+    site = Site()
+    old = site.start(shard=shard)
+    site.advance_to(6 * MINUTE_MS)
+    site.inject(lost_request(), of="instance-1", times=failed_batches)
+    site.deploy(6 * MINUTE_MS, old, shard=shard)
+    assert site.outcome() == (1, False)
+
+
+def test_slot_still_waits_for_a_thread_long_after_the_old_instance_has_gone():
+    site = Site()
+    site.options = {"jitter": 0}  # Without `max_late`, a slot may wait until the next one is due.
+    old = site.start()
+    old.coordinator.instance.capacity.reserved = 4
+    site.advance_to(6 * MINUTE_MS)
+    capacity = site.start().coordinator.instance.capacity
+    capacity.reserved = 4
+    site.shut_down(old)
+    site.advance_to(13 * MINUTE_MS)
+    assert site.calls == []
+    capacity.reserved = 0
+    site.advance(MINUTE_MS)
+    assert len(site.calls) == 1
 
 
 def test_inherited_slot_replaces_a_dead_run_at_once():

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from leaselib._core import ActiveAttempt, InstanceState, WorkerCapacity
+from tests.support.core_scenarios import HEARTBEAT_MS, SLOT_MS
 from tests.support.harness import (
     START_MS,
     Delivery,
@@ -14,6 +15,7 @@ from tests.support.harness import (
     Work,
     World,
     lost_request,
+    lost_response,
     spec,
     transient_error,
 )
@@ -224,6 +226,62 @@ def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
     world.restore()
     world.advance(35_000)
     assert b.summary("start", "skip") == [("start", "scheduled")]
+
+
+def end_outage(world, instance):
+    """Restore the store, and return just after the instance has reached it."""
+    world.restore()
+    while instance.coordinator.main.is_down:
+        world.advance(10)
+    world.advance(100)
+
+
+def test_slot_whose_claim_won_just_before_an_outage_does_not_wait_for_a_runner():
+    world = World()
+    a = world.instance(spec(catch_up=0))
+    world.advance(59_999)
+    world.inject(lost_response())
+    world.advance(2 * HEARTBEAT_MS)
+    end_outage(world, a)
+    assert a.summary("start") == [("start", "scheduled")]
+
+
+@pytest.mark.parametrize("is_refresh_due", [False, True])
+def test_slot_replaces_a_run_that_was_handed_over_during_an_outage_without_waiting(is_refresh_due):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000, abort_delay_ms=0)
+    a, b = (world.instance(spec(), name=name) for name in "ab")
+    world.advance(25_000)
+    world.cut(of="b")
+    world.advance(25_000)
+    a.stop()
+    world.advance(11_000)
+    if is_refresh_due:
+        b.decide(lambda _: b.coordinator.refresh_job("job"))
+    end_outage(world, b)
+    assert [(event.slot_ms, event.reason) for event in b.events("start", "skip")] == [(SLOT_MS, "scheduled")]
+
+
+@pytest.mark.parametrize(
+    ("options", "runner_dies"), [({"overlap": "allow", "lease": 600}, False), ({}, True)], ids=["overlap", "dead run"]
+)
+def test_slot_after_an_outage_awaits_the_outcome_only_of_a_live_run_in_its_way(options, runner_dies):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    job = spec(heartbeat=5, max_late=20, **options)
+    a = world.instance(job)
+    world.advance(10)
+    b = world.instance(job, name="b", share=0)
+    world.advance(50_000)
+    a.remove()  # Its run continues, but it claims no further slot.
+    world.cut(of="b")
+    world.advance(20_000)
+    if runner_dies:
+        a.kill()
+    world.advance(51_000)
+    end_outage(world, b)
+    world.advance(HEARTBEAT_MS)
+    assert [event.slot_ms for event in b.events("start")] == [SLOT_MS + 60_000]
 
 
 @pytest.mark.parametrize("seed", [*slow_except(range(4), 0), *release_except(range(4, 60))])

@@ -3,6 +3,7 @@
 import pytest
 
 from leaselib._core.claims.slots import RETRY_MS
+from leaselib._core.jobs import run_requests
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest, run_requests_of
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
@@ -195,6 +196,27 @@ def test_repair_of_a_covering_job_ends_the_jitter_of_a_due_slot():
     queue_rerun(world, a)
     world.advance(100)
     assert world.run(SLOT_MS).status == "success"
+
+
+@pytest.mark.parametrize("overlap", ["skip", "allow"])
+def test_repair_of_a_covering_job_starts_no_run_if_the_running_one_succeeds(overlap):
+    world, a, _ = running_attempt(Work(2_000), covers_missed=True, overlap=overlap)
+    queue_rerun(world, a)
+    world.advance(10_000)
+    assert (a.summary("start"), requested_slots(world)) == ([("start", "catch-up")], [])
+
+
+def test_caller_goes_first_although_the_queue_of_reruns_is_full(monkeypatch):
+    monkeypatch.setattr(run_requests, "MAX_QUEUED_REQUESTS", 1)
+    world = World()
+    world.work = lambda instance, attempt: Work(2 * POLL_MS)
+    a = world.instance(hourly("other"), without_catch_up(every=3_600), workers=1)
+    world.advance(100)
+    queue_rerun(world, a)
+    world.advance(100)
+    request_run(world)
+    world.advance(2 * POLL_MS)
+    assert [run.rerun_of for run in world.store.runs("job")] == [None]
 
 
 def test_rerun_that_is_in_flight_is_not_withdrawn_for_a_caller():

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._config.options import job_options
 from leaselib.schedules import Every
-from tests.support.core_scenarios import SLOT_MS, without_catch_up
+from tests.support.core_scenarios import SLOT_MS, create_dead_run, without_catch_up
 from tests.support.harness import START_MS, JobSpec, Work, World, lost_response, spec
 
 
@@ -203,6 +203,31 @@ def test_catch_up_after_a_suspension_is_delayed_by_jitter():
     a.freeze(1_300_000)
     world.advance(1_305_000)
     assert world.sent("claim")[-1].sent_ms == a.frozen_until_ms + 1_000
+
+
+@pytest.mark.parametrize("replaces_dead_run", [False, True])
+def test_catch_up_at_the_start_is_delayed_by_jitter(replaces_dead_run):
+    world = World()
+    if replaces_dead_run:
+        create_dead_run(world)
+    world.advance(70_000)
+    a = world.instance(spec(jitter=2))
+    world.advance(2_000)
+    assert [(at_ms, event.slot_ms) for at_ms, event in a.emitted if event.name == "start"] == [
+        (SLOT_MS + 11_000, SLOT_MS)
+    ]
+
+
+def test_slot_after_one_that_the_instance_gave_up_is_delayed_by_jitter():
+    world = World()
+    a = world.instance(without_catch_up(jitter=2, max_late=5))
+    world.advance(59_000)
+    world.cut("claim")
+    world.advance(10_000)
+    world.restore()
+    world.advance(53_000)
+    assert a.summary("skip") == [("skip", "missed")]
+    assert [at_ms for at_ms, event in a.emitted if event.name == "start"] == [SLOT_MS + 61_000]
 
 
 def test_slot_that_runs_long_after_a_freeze_is_a_catch_up():
