@@ -4,12 +4,14 @@ import collections
 
 import pytest
 
+from leaselib import overview
 from leaselib._core.attempts.leases import TOO_MANY_HUNG
 from tests.support.core_scenarios import (
     ACTION_POLL_MS,
     END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
+    fail_requests,
     locked,
     running_attempt,
 )
@@ -125,3 +127,22 @@ def test_handler_that_has_ended_does_not_count_as_hung_after_a_late_cancellation
     world.inject(Delivery(back_ms=100, error=locked(), affects=lambda request: request.kind == "finish"))
     world.advance(HEARTBEAT_MS + LEASE_MS + 1_000)
     assert (a.events("lost"), a.coordinator.instance.hung_handlers) == ([], {})
+
+
+def test_call_is_listed_as_hung_only_from_the_end_of_its_grace_period_until_it_returns():
+    world, _, _ = running_attempt(Work(10_000), max_runtime=1, lease=6)
+    fail_requests(world, locked(), lambda request: request.kind == "finish")
+    listed = []
+    for _ in range(3):
+        world.advance(4_000)
+        (view,) = overview(world.store, ["job"])
+        listed.append(view.hung_calls_on)
+    assert listed == [(), ("a",), ()]
+
+
+def test_store_is_not_blamed_for_the_lease_of_a_handler_that_hung_during_a_heartbeat():
+    world, a, _ = running_attempt(max_runtime=1, on_store_loss="continue")
+    world.advance(LEASE_MS - 1_000)
+    world.inject(Delivery(back_ms=2_000), "heartbeat")
+    world.advance(2 * LEASE_MS)
+    assert a.summary("lost", "store_error") == [("lost", "timeout")]

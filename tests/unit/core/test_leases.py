@@ -120,3 +120,15 @@ def test_outage_is_not_attributed_to_the_process(failure):
     world.advance(40_000)
     assert [event.error for event in a.events("lost")] == [None]
     assert not attempt.lease.stalled
+
+
+def test_outage_does_not_report_a_handler_as_lost_that_has_already_returned():
+    world, a, _ = running_attempt(Work(1_000))
+    locked = StoreError("lock timeout", transient=True, job="job")
+    world.inject(Delivery(error=locked, affects=lambda request: request.kind == "finish"))
+    world.advance(6_000)  # A heartbeat renews the lease while the outcome cannot be stored.
+    world.cut()
+    world.advance(27_000)
+    world.restore()
+    world.advance(3_000)
+    assert a.summary("success", "lost") == [("success", None)]
