@@ -153,3 +153,16 @@ def test_preview_does_not_revive_a_job_that_was_removed_meanwhile():
     world.requests.clear()
     world.advance(MINUTE_MS)
     assert world.sent("claim", "b") == []
+
+
+def test_instance_that_has_won_since_its_lost_claim_keeps_the_order_of_its_jobs():
+    jobs = JOBS[:8]
+    world = cluster("a", jobs=jobs, workers=len(jobs))
+    a = world.instances["a"]
+    world.advance(SLOT_MS - world.now_ms - 1)
+    assert world.store.claim(jobs[0], from_ms(SLOT_MS), "token", "other").outcome == "won"
+    assert world.store.finish(jobs[0], from_ms(SLOT_MS), "token", "success")
+    world.advance(1_000)
+    a.run_now(jobs[0])
+    world.advance(MINUTE_MS)
+    assert [event.job for event in a.events("start") if event.slot_ms == SLOT_MS + MINUTE_MS] == jobs

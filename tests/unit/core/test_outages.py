@@ -6,7 +6,7 @@ import pytest
 
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import ERROR_THEN_OK, SLOT_MS, store_events
-from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
+from tests.support.harness import DELIVERED, START_MS, Delivery, Work, World, lost_request, spec, transient_error
 
 WRITES = ("claim", "heartbeat", "finish", "release", "probe")
 
@@ -171,3 +171,46 @@ def test_slots_resume_after_an_outage_even_if_state_queries_keep_failing(permane
     world.delivery = lambda batch: Delivery(error=unreadable, affects=lambda request: request.kind == "states")
     world.advance(300_000)
     assert len(b.events("start")) - started >= 28
+
+
+def test_outage_lasts_until_heartbeats_get_through_too():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(every=3_600))
+    world.advance(1_000)
+    world.cut()
+    world.advance(6_000)
+    world.delivery = lambda batch: lost_request() if batch.channel == "heartbeat" else DELIVERED
+    world.advance(5_000)
+    assert store_events(a) == ERROR_THEN_OK[:1]
+    world.restore()
+    world.advance(3_000)
+    assert store_events(a) == ERROR_THEN_OK
+
+
+@pytest.mark.parametrize("channels", [("heartbeat",), ("main", "heartbeat")], ids=["heartbeats", "all requests"])
+def test_short_outage_at_the_first_heartbeat_delays_no_slot(channels):
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(spec(every=10, overlap="allow"))
+    world.advance(2_000)
+    world.delivery = lambda batch: lost_request() if batch.channel in channels else DELIVERED
+    world.advance(4_000)
+    world.restore()
+    world.advance(14_000)
+    assert store_events(a) == ERROR_THEN_OK
+    assert [at_ms - START_MS for at_ms, event in a.emitted if event.name == "start"] == [0, 10_000, 20_000]
+
+
+def test_unanswered_poll_delays_a_slot_by_at_most_a_third_of_its_lease():
+    def time_out(batch):
+        world.restore()
+        return lost_request(after_ms=batch.timeout_ms)
+
+    world = World()
+    a = world.instance(spec("hourly", every=3_600, catch_up=0), spec(every=10, lease=3, catch_up=0))
+    world.advance(9_000)
+    world.delivery = time_out
+    world.advance(3_000)
+    assert store_events(a) == ERROR_THEN_OK
+    assert [event.slot_ms for event in a.events("start")] == [START_MS + 10_000]

@@ -81,6 +81,19 @@ def test_skipping_idle_time_changes_no_result(seed, monkeypatch):
     assert with_skipping == observe(seed)
 
 
+def test_skipping_idle_time_does_not_change_when_an_instance_was_last_seen(monkeypatch):
+    def instances_after_idle_time():
+        scheduler = Scheduler("memory://", lease=47)
+        scheduler.add(lambda: None, Cron(hour=4), name="report")
+        with Simulation(scheduler) as simulation:
+            simulation.advance(minutes=5)
+            return describe_instances(simulation.store)
+
+    with_skipping = instances_after_idle_time()
+    monkeypatch.setattr(_cluster, "skip_idle_time", lambda *_: None)
+    assert with_skipping == instances_after_idle_time()
+
+
 @pytest.mark.parametrize("instances", [1, 3])
 def test_idle_days_cost_no_requests(instances, monkeypatch):
     scheduler = Scheduler("memory://")
