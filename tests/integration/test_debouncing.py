@@ -4,7 +4,8 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, MemoryStore
+from leaselib import At, Every, MemoryStore
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations import updates
 from tests.support import stored_runs
 from tests.support.store_registry import each_store
@@ -75,6 +76,22 @@ def test_put_is_written_if_the_other_job_no_longer_waits(race, fate):
 
     race.run(rival, race.when + MOMENT)
     assert race.store.get_job("job").next_run_time == race.when + MOMENT
+
+
+@pytest.mark.parametrize("kinds", ["one-off recurring", "recurring one-off", "malformed one-off"])
+def test_put_is_written_unless_both_jobs_are_one_offs(scripted, kinds):
+    store = scripted.store
+    schedules = {"one-off": At(store.now() + timedelta(minutes=1)), "recurring": Every(hours=1)}
+    rival_kind, own_kind = kinds.split()
+
+    def rival(_):
+        store.put_job("job", "reindex", schedules.get(rival_kind, Every(hours=2)))
+        if rival_kind == "malformed":
+            scripted.update("job", stored="{")
+
+    store.before(UpdateJobMetadata, rival)
+    assert store.put_job("job", "reindex", schedules[own_kind])
+    assert store.get_job("job").schedule == schedules[own_kind]
 
 
 def test_put_in_a_transaction_is_written(monkeypatch):

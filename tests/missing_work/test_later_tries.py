@@ -10,13 +10,16 @@ import flask
 import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
-from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, overview
+from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoreError, overview
 from leaselib._model.later_tries import RetryPolicy, waiting_try
+from leaselib._util.clock import to_ms
 from leaselib.integrations.flask import Jobs
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import FakeContext, Simulation
 from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail, is_finish, is_next_try
+from tests.support.store_registry import ManualClock
 from tests.support.stored_runs import state_of
+from tests.support.transfer import export, load
 
 
 @pytest.fixture
@@ -115,6 +118,21 @@ def test_failed_try_stays_listed_if_the_waiting_job_becomes_recurring(site):
     assert overview(site.store)[0].failed
     site.repair()
     assert site.sent == ["tea"]
+
+
+def test_waiting_job_that_gets_a_new_time_needs_no_attention(site):
+    site.play(fail, minutes=5)
+    site.put(40)
+    assert not site.needs_attention()
+    site.simulation.advance(minutes=40)
+    assert (site.calls, site.sent) == ([1, 40], ["tea"])
+
+
+def test_cancelling_an_extra_run_leaves_the_waiting_try(site):
+    site.play(fail, lambda ctx: (site.store.cancel(JOB), fail(ctx)), minutes=5)
+    site.command("run", JOB, "--detach")
+    site.simulation.advance(minutes=10)
+    assert (site.calls, site.sent) == ([1, 5, 11], ["tea"])
 
 
 def test_purge_leaves_the_waiting_try(site):
@@ -225,6 +243,14 @@ def test_import_continues_the_tries(site, is_killed, tmp_path):
         new.simulation.start()
         new.play(fail, fail)
     assert (new.calls, new.alerts) == ([11, 31], [31])
+
+
+def test_try_that_was_running_during_the_export_is_imported_as_failed(site):
+    exports = []
+    site.play(fail, lambda ctx: exports.append(export(site.store)), minutes=15)
+    new = MemoryStore(clock=ManualClock(to_ms(site.simulation.now)))
+    load(new, exports[0])
+    assert [job.name for job in new.find_jobs(state="failed")] == [JOB]
 
 
 @pytest.mark.parametrize(("on", "sent"), [(Exception, ["tea"]), (OSError, [])])

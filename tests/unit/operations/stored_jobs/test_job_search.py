@@ -1,8 +1,11 @@
 """Reading and finding stored jobs that are running or paused."""
 
+import pytest
+
 from leaselib import At, Every, MemoryStore
 from tests.support import stored_runs
 from tests.support.job_records import HOUR, START
+from tests.support.scripted_records import outage
 
 LATER = At(START + HOUR)
 
@@ -16,6 +19,15 @@ def test_running_job_is_not_waiting_even_if_it_has_a_further_slot(scripted):
     scripted.set_time(1)
     stored_runs.run(scripted.store, "job", "running")
     assert (found(scripted.store, state="waiting"), found(scripted.store, state="running")) == ([], ["job"])
+
+
+@pytest.mark.parametrize("state", ["failed", "running"])
+def test_failed_and_running_jobs_are_found_while_the_shard_of_another_job_is_down(scripted, state):
+    for name in ("job", "other"):
+        scripted.put(name, At(START))
+    stored_runs.run(scripted.store, "job", state)
+    scripted.store.unreadable["other"] = outage("other")
+    assert found(scripted.store, state=state) == ["job"]
 
 
 def test_job_that_is_paused_along_with_its_handler_is_found_once(scripted):

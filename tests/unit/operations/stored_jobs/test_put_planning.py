@@ -1,14 +1,23 @@
 """Puts and deletions of stored jobs in unusual states."""
 
+import json
+
 import pytest
 
-from leaselib import At, Every, overview
+from leaselib import At, Every, Scheduler, overview
+from leaselib._model import registry
+from leaselib._model.metadata import RunRequest, request_change
 from leaselib._model.registry import StoredDefinition
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._model.slots import only_moves_the_start
 from leaselib._operations.stored_jobs.put_planning import keep_exact_time, plan_delete, plan_put
-from leaselib._util.clock import from_ms
+from leaselib._util import clock
+from leaselib._util.clock import from_ms, to_ms
+from leaselib.testing import Simulation
+from tests.support import stored_runs
 from tests.support.job_records import HOUR, START
 from tests.support.job_states import NOW, ONE_OFF, M, queued, stored_job
+from tests.support.transfer import export
 
 LATER = At(START + HOUR)
 
@@ -22,6 +31,72 @@ def test_moved_one_off_keeps_the_failures_from_when_it_recurred():
 def test_deletion_leaves_the_request_of_a_caller_whose_run_has_started():
     changes = plan_delete(stored_job(**{"request:caller": [NOW, 9 * M, None]}, **queued(M, 9 * M)), NOW).changes
     assert [key for key in changes if key.startswith("request:")] == [f"request:{M}"]
+
+
+def test_request_for_a_deleted_job_does_not_start_the_next_job_of_its_name():
+    scheduler, calls = Scheduler("memory://"), []
+    scheduler.handler("remind")(lambda ctx: calls.append(ctx.slot))
+    with Simulation(scheduler) as simulation:
+        store, when = simulation.store, simulation.now + HOUR
+        store.put_job("job", "remind", At(when))
+        extra_run = RunRequest(to_ms(when), None, None)
+        store.send_request(UpdateJobMetadata.of("job", request_change("caller", extra_run)))
+        store.delete_job("job")
+        store.put_job("job", "remind", At(when))
+        simulation.advance(minutes=61)
+    assert calls == [when]
+
+
+def test_stored_job_inherits_no_failure_from_a_removed_job_in_code(scripted):
+    scripted.register("job")
+    scripted.set_time(1)
+    stored_runs.run(scripted.store, "job", "failed")
+    scripted.register("job", At(START + 2 * HOUR).describe())  # A deploy makes it a one-off.
+    scripted.set_time(2)
+    stored_runs.run(scripted.store, "job", "failed")
+    scripted.update("job", **registry.hiding(scripted.metadata("job"), scripted.wall_ms()))
+    scripted.store.put_job("job", "remind", At(START + 3 * HOUR))
+    scripted.store.put_job("job", "remind", Every(days=1))  # A waiting one-off would not show older failures.
+    assert not overview(scripted.store)[0].failed_slots
+
+
+def test_failed_one_off_stays_listed_when_it_becomes_recurring(scripted):
+    scripted.put("job", At(START))
+    stored_runs.run(scripted.store, "job", "failed")
+    scripted.store.put_job("job", "remind", Every(days=1))
+    assert list(overview(scripted.store)[0].failed_slots) == [START]
+
+
+def test_job_that_becomes_a_one_off_for_its_waiting_slot_runs_although_a_rerun_has_overtaken_it(scripted):
+    scripted.put("job", Every(hours=1))
+    scripted.set_time(1, 0, 5)
+    scripted.rerun("job", START, "success")
+    scripted.store.put_job("job", "remind", LATER)
+    assert stored_runs.claim(scripted.store, "job").outcome == "won"
+
+
+def test_new_arguments_do_not_change_since_when_a_finished_one_off_has_its_schedule(scripted):
+    scripted.put("job", LATER)
+    scripted.set_time(1)
+    stored_runs.run(scripted.store, "job")
+    scripted.store.put_job("job", "remind", LATER, kwargs={"text": "tea"})
+    _, job, _ = map(json.loads, export(scripted.store).splitlines())
+    assert job["since"] == "2026-03-02T00:00:01Z"
+
+
+def test_put_can_change_only_the_retention(scripted):
+    scripted.store.put_job("job", "remind", LATER, retention=60)
+    assert scripted.store.put_job("job", "remind", LATER, retention=120)
+    assert scripted.store.get_job("job").retention == 120
+
+
+def test_first_slot_of_a_new_recurring_job_follows_a_jump_of_the_servers_clock(scripted, monkeypatch):
+    scripted.store.machine_clock = False
+    monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda: 0)
+    scripted.store.put_job("first", "remind", LATER)  # The client remembers the server's time.
+    scripted.set_time(1, 30)
+    scripted.store.put_job("job", "remind", Every(hours=1))
+    assert scripted.store.get_job("job").next_run_time == START + 2 * HOUR
 
 
 def test_finished_recurring_job_can_become_a_one_off():
