@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.repair.queueing import queue_changes
 from leaselib._operations.selection import Selection
@@ -13,6 +14,7 @@ from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support import stored_runs
 from tests.support.job_records import Records
+from tests.support.scripted_records import outage
 
 FUTURE = At("2090-01-01T00:00:00Z")
 NEW_WORK = {
@@ -88,6 +90,25 @@ def test_job_counts_once_its_failure_has_been_made_up_for(error):
         simulation.advance(minutes=3)
         assert calls[job] == 2
         assert delete(store) == 1
+
+
+def test_job_whose_failure_was_dismissed_has_not_succeeded():
+    store = Records().store
+    job = Scheduler(store).enqueue("mail")
+    stored_runs.run(store, job, "failed")
+    assert bulk(store).dismiss(Selection(state="failures")).changed == 1
+    assert delete(store) == 0
+
+
+def test_deletion_warns_only_about_the_missing_work_that_it_has_dropped(scripted, caplog):
+    store = scripted.store
+    for job, status in {"a-kept": "failed", "b-failed": "failed", "c-done": "success"}.items():
+        store.put_job(job, "mail", At(store.now()))
+        stored_runs.run(store, job, status)
+    store.fail(UpdateJobMetadata, outage("a-kept"))
+    assert bulk(store).delete(Selection()).changed == 2
+    (warning,) = caplog.messages
+    assert warning.startswith("Job 'b-failed': Its deletion takes these slots off the list of missing work")
 
 
 def test_space_is_freed_within_minutes_despite_a_long_catch_up():

@@ -5,9 +5,13 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler, StoreError, overview
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from leaselib.testing._clock import VirtualClock
+from tests.support.job_records import HOUR, START
+from tests.support.scripted_records import outage
 from tests.support.store_registry import ManualClock
 
 FAR = At("2040-01-01T09:00:00Z")
@@ -112,3 +116,69 @@ def test_preview_begins_with_a_waiting_slot_unless_a_pause_skips_it(paused):
     store.put_job("sync", "sync", Every(hours=1), paused=paused)
     clock.now_ms = 3_610_000
     assert store.preview_reschedule("sync", "every 1h").next_runs[0].hour == (2 if paused else 1)
+
+
+def test_preview_of_a_paused_job_includes_a_first_slot_that_is_not_past(store):
+    store.pause("daily")
+    assert store.preview_reschedule("daily", Every(hours=1, start=store.now())).next_runs[0] == store.now()
+
+
+def test_mistyped_interval_of_a_recurring_job_is_not_taken_for_a_time(store):
+    with pytest.raises(ConfigurationError, match="interval"):
+        store.reschedule("daily", "5 minits")
+
+
+def test_job_in_code_can_get_a_recurring_schedule_that_has_ended(scripted):
+    scripted.register("job")
+    ended = Every(hours=1, end=START)
+    scripted.store.reschedule("job", ended)
+    assert schedule_of(scripted.store, "job") == ended.describe()
+
+
+@pytest.mark.parametrize(
+    ("in_code", "text", "expected"),
+    [
+        ("Custom()", "0 9 * * *", "cron '0 9 * * *' UTC"),
+        ("cron '0 6 * * *' Mars/Base", "0 9 * * * Europe/Paris", "cron '0 9 * * *' Europe/Paris"),
+    ],
+)
+def test_cron_expression_can_replace_a_schedule_that_only_the_application_can_read(scripted, in_code, text, expected):
+    scripted.register("job", in_code)
+    scripted.store.reschedule("job", text)
+    assert schedule_of(scripted.store, "job") == expected
+
+
+@pytest.mark.parametrize(
+    ("in_code", "new"),
+    [
+        ("Custom()", Every(hours=1)),
+        (Every(hours=1, start=START + HOUR).describe(), Every(hours=1, start=START + HOUR + timedelta(seconds=8))),
+    ],
+    ids=["custom schedule", "start that moves by a moment"],
+)
+def test_override_lists_the_due_slot_that_it_drops_as_lost(scripted, in_code, new):
+    scripted.register("job", in_code)
+    scripted.update("job", due=to_ms(START + HOUR))
+    scripted.set_time(1, 0, 5)
+    scripted.store.reschedule("job", new)
+    assert [slots.first for slots in overview(scripted.store)[0].lost] == [START + HOUR]
+
+
+@pytest.mark.parametrize("error", [outage("job"), StoreError("Access is denied.")], ids=str)
+def test_failed_override_changes_nothing_so_that_a_second_try_lists_the_lost_slots(scripted, error):
+    scripted.register("job")
+    scripted.set_time(1, 30)
+    scripted.store.fail(UpdateJobMetadata, error)
+    with pytest.raises(StoreError, match=str(error)):
+        scripted.store.reschedule("job", "every 2 h")
+    assert schedule_of(scripted.store, "job") == "every 1 h"
+    scripted.store.reschedule("job", "every 2 h")
+    assert [slots.first for slots in overview(scripted.store)[0].lost] == [START + HOUR]
+
+
+def test_stored_job_with_a_malformed_run_is_not_reported_as_rescheduled(scripted):
+    scripted.put("job", Every(hours=1))
+    scripted.store.damage("job")
+    with pytest.raises(StoreError, match="malformed"):
+        scripted.store.reschedule("job", "every 2 h")
+    assert scripted.store.audit_log() == []

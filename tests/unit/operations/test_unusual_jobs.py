@@ -11,6 +11,7 @@ from leaselib._operations import action
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.schedule_input import parse_schedule_input
 from leaselib._operations.selection import Selection, hidden_jobs
+from tests.support import stored_runs
 from tests.support.job_records import HOUR, START
 from tests.support.job_states import NOW, M, job, lost, run
 
@@ -58,6 +59,27 @@ def test_removed_job_that_keeps_an_override_counts_as_hidden(scripted):
     assert list(hidden_jobs(scripted.store, 10)) == ["overridden"]
 
 
+def test_pause_of_all_jobs_leaves_out_a_deleted_job_that_is_still_running(scripted):
+    scripted.put("job", At(START))
+    stored_runs.run(scripted.store, "job", "running")
+    scripted.store.delete_job("job")
+    assert scripted.store.pause() == []
+    scripted.store.put_job("job", "remind", LATER)
+    assert not scripted.store.get_job("job").paused
+
+
+@pytest.mark.parametrize(
+    ("method", "selection"), [(BulkActions.rerun, Selection(state="lost")), (BulkActions.dismiss, Selection())]
+)
+def test_bulk_action_on_lost_slots_reports_no_unreadable_job_that_has_none(scripted, method, selection):
+    for name in ("job", "other"):
+        scripted.register(name)
+    scripted.lose("job", START)
+    scripted.store.damage("other")
+    result = method(BulkActions(scripted.store, actor="ann", reason="", timeout=10), selection)
+    assert (result.changed, result.errors.messages) == (1, [])
+
+
 def test_purge_does_not_name_a_lost_slot_that_stays_listed(scripted, caplog):
     scripted.register("job")
     scripted.lose("job", START)
@@ -72,6 +94,14 @@ def test_dismissal_keeps_a_cancelled_rerun_only_while_its_slot_is_listed(ranges,
     state = job(run(9 * M, "failed", M, error="cancelled by ann"), failed=True, failures=[9 * M], lost=ranges)
     change, _ = edits.dismiss(state, reviewing.review(state, []), "failures", NOW)
     assert change.changes["failures"] == kept
+
+
+def test_one_off_in_code_stays_in_code_when_its_run_is_cancelled(scripted):
+    scripted.register("job", LATER.describe())
+    scripted.set_time(1)
+    scripted.run("job", None)
+    assert scripted.store.cancel("job")
+    assert scripted.store.get_job("job") is None
 
 
 def test_preview_of_a_schedule_that_has_ended_has_no_runs(scripted):
