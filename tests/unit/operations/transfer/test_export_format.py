@@ -198,6 +198,13 @@ def test_bad_file_is_refused_with_its_cause(data, message):
         read(data)
 
 
+def test_bad_end_line_is_not_also_reported_as_a_missing_one():
+    with pytest.raises(InvalidExportError) as raised:
+        read(FILE.replace(END, END[:-1]).encode())
+    (problem,) = raised.value.problems
+    assert problem.startswith("Line 3: ")
+
+
 @pytest.mark.parametrize("line", ["x" * 200, " " * 200 + END], ids=["text", "padding"])
 def test_overlong_line_is_reported_once_and_ends_the_check(monkeypatch, line):
     monkeypatch.setattr(reading, "MAX_LINE_LENGTH", 100)

@@ -4,16 +4,19 @@ import json
 
 import pytest
 
-from leaselib import At, StoreError
+from leaselib import At, Every, MemoryStore, StoreError, overview
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, Pause
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import GetRun
+from leaselib._model.requests import GetRun, ListRuns, PutEntry
 from leaselib._operations.transfer import exporting, importing
 from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.exporting import ExportResult, export_lines, job_item
 from leaselib._operations.transfer.items import JobItem, RunItem
 from leaselib._operations.transfer.restoring import is_restored, plan_restore
 from leaselib._util.clock import to_ms
+from tests.support import incidents, stored_runs
+from tests.support.core_scenarios import SLOT_MS
+from tests.support.harness import Work
 from tests.support.job_records import HOUR, START
 from tests.support.job_states import NOW, M, job, lost, run
 from tests.support.scripted_records import malformed, outage
@@ -45,6 +48,83 @@ def test_outage_ends_an_export(scripted):
 def test_job_in_code_without_any_state_is_not_exported(scripted):
     scripted.register("job", "Custom()")
     assert [json.loads(text)["type"] for text in export(scripted.store).splitlines()] == ["header", "end"]
+
+
+def test_deleted_job_whose_run_has_ended_is_not_exported(scripted):
+    scripted.put("job", At(START))
+    stored_runs.run(scripted.store, "job")
+    scripted.store.delete_job("job")
+    assert [json.loads(text)["type"] for text in export(scripted.store).splitlines()] == ["header", "end"]
+
+
+@pytest.mark.parametrize(("kind", "results"), [("code", ["extra", "scheduled"]), ("stored", ["extra"])])
+def test_last_success_moves_and_so_does_the_last_scheduled_run_of_a_job_in_code(scripted, kind, results):
+    if kind == "code":
+        scripted.register("job")
+    else:
+        scripted.put("job", Every(hours=1))
+    scripted.set_time(1, 30)
+    stored_runs.run(scripted.store, "job", result="scheduled")
+    stored_runs.run(scripted.store, "job", result="extra", slot_ms=scripted.wall_ms(), reason="manual", sets_due=False)
+    new = MemoryStore(clock=scripted)
+    load(new, export(scripted.store))
+    assert [one.result for one in new.runs("job")] == results
+
+
+def test_job_is_exported_despite_a_malformed_older_run_that_is_not_needed(scripted):
+    scripted.register("job")
+    for hour in (1, 2):
+        scripted.set_time(hour)
+        stored_runs.run(scripted.store, "job")
+    scripted.store.fail(ListRuns, malformed())
+    assert load(MemoryStore(clock=scripted), export(scripted.store)).imported == 1
+
+
+def test_override_of_an_imported_job_that_no_instance_has_yet_lists_its_lost_slots(scripted):
+    scripted.register("job")
+    scripted.set_time(1)
+    stored_runs.run(scripted.store, "job")
+    scripted.set_time(2, 30)
+    new = MemoryStore(clock=scripted)
+    load(new, export(scripted.store))
+    new.reschedule("job", Every(days=1))
+    assert [slots.first for slots in overview(new)[0].lost] == [START + 2 * HOUR]
+
+
+def test_rerun_that_was_handed_over_repairs_its_slot_in_the_new_store():
+    world, a = incidents.rerun_of_a_lost_slot("stored", Work(3_600_000, abort_delay_ms=0))
+    a.stop()
+    world.advance(1_000)
+    text = export(world.store)
+    world.reset_store()
+    load(world.store, text)
+    assert incidents.lost(world) == [SLOT_MS]
+    world.instance(name="b").add_handler()
+    world.advance(20_000)
+    assert incidents.lost(world) == []
+
+
+def test_import_can_use_the_name_of_a_deleted_job_that_has_run(scripted):
+    old = MemoryStore(clock=scripted)
+    old.put_job("job", "remind", At(START + HOUR))
+    scripted.put("job", At(START))
+    stored_runs.run(scripted.store, "job")
+    scripted.store.delete_job("job")
+    assert load(scripted.store, export(old)).conflicts == []
+    assert scripted.store.get_job("job") == old.get_job("job")
+
+
+def test_import_that_has_lost_its_store_delays_the_next_one_only_briefly(scripted):
+    def give_up_at_last():
+        assert scripted.wall_ms() < to_ms(START) + 2 * importing.TURN_MS, "The import is still waiting."
+        scripted.on_wait.append(give_up_at_last)
+
+    scripted.store.fail(PutEntry, outage(), skip=1, times=2)  # The first import cannot say that it has ended.
+    with pytest.raises(StoreError, match="is down"):
+        load(scripted.store, line())
+    scripted.on_wait.append(give_up_at_last)
+    assert load(scripted.store, line()).imported == 1
+    assert scripted.wall_ms() > to_ms(START) + importing.TURN_MS
 
 
 def test_queued_request_without_a_slot_is_not_exported_as_a_rerun():
