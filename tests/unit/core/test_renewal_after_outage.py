@@ -175,6 +175,30 @@ def test_backup_still_waits_for_the_runner_if_a_short_outage_follows_a_long_one(
     assert a.summary("success", "lost") == [("success", None)]
 
 
+def test_backup_waits_for_the_runner_after_a_second_outage_of_several_retries():
+    world = World()
+    world.work = lambda instance, attempt: Work(60_000)
+    job = spec(every=3_600, on_store_loss="continue")
+    a = world.instance(job, name="a", share=1.0)
+    world.advance(0)
+    b = world.instance(job, name="b", share=0)
+    world.advance(5_000)
+    world.cut()
+    world.advance(35_000)  # The lease expires.
+    world.cut(of="a")
+    while not b.events("store_ok"):
+        world.advance(10)
+    world.cut()  # The store fails again before the runner has renewed.
+    world.advance(3_000)
+    world.cut(of="a")
+    world.advance(3_000)
+    world.restore()
+    world.advance(20_000)
+    assert len(b.events("store_error")) == 2
+    assert b.events("start") == []
+    assert a.summary("success", "lost") == [("success", None)]
+
+
 def test_next_slot_waits_for_the_runner_to_renew():
     world = World()
     world.work = lambda instance, attempt: Work(25_000)

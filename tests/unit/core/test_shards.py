@@ -170,3 +170,21 @@ def test_backlog_does_not_wait_for_the_jobs_that_a_slow_shard_is_loading():
     first.add_handler()
     world.advance(100)
     assert len(started(first)) == 20
+
+
+def test_backlog_on_a_shard_that_is_down_does_not_slow_the_jobs_of_another():
+    world = World()
+    world.work = lambda instance, attempt: Work(2_000 if attempt.job.name == "long" else 10)
+    first, second = two_shards(world, [hourly("long")], [], workers=1)
+    first.add_handler()
+    world.advance(100)
+    for name in (f"stuck:{number}" for number in range(8)):
+        world.store.put_job(name, "send", At(from_ms(START_MS)))
+        second.route_stored_job(name)
+    world.advance(100)
+    world.inject(SHARD_DOWN, of="a2")
+    world.advance(2_000)
+    for number in range(30):
+        world.store.put_job(f"mail:{number}", "send", At(from_ms(world.store_ms)))
+    world.advance(1_500)
+    assert (len(started(first)), started(second)) == (1 + 30, [])
