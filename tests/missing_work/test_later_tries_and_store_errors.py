@@ -126,3 +126,13 @@ def test_store_that_refuses_only_the_next_try_ends_the_run_and_keeps_other_jobs_
     site.command("rerun", JOB, "--missing", "--yes", "--detach")
     site.simulation.advance(minutes=1)
     assert site.sent == ["tea"]
+
+
+def test_last_try_gives_up_although_the_store_would_refuse_another(site, caplog):
+    def refuse_and_fail(ctx):
+        site.intercept(lambda request: isinstance(request, UpdateJobMetadata), lambda _: StoreError("Full.", job=JOB))
+        fail(ctx)
+
+    site.play(fail, fail, refuse_and_fail, minutes=32)
+    assert site.store.runs(JOB)[0].error == "OSError: no mail today (gave up after try 3)"
+    assert "Cannot update the tries" not in caplog.text
