@@ -29,3 +29,9 @@ def test_required_parameter_receives_ctx_unless_the_job_has_kwargs(metadata, kin
     report = InstanceInfo("web", "1.0", 4, 0, handlers=("send",), handler_kinds={"send": "no-context-with-kwargs"})
     fleet = Fleet([Instance("web", "1.0", 4, from_ms(0), from_ms(NOW), True, {}, report=report)])
     assert kinds.of_job(stored_job(handler="send", **metadata), fleet) == kind
+
+
+def test_handler_that_asks_for_ctx_needs_each_slot_although_the_job_has_kwargs():
+    report = InstanceInfo("web", "1.0", 4, 0, handlers=("send",))
+    fleet = Fleet([Instance("web", "1.0", 4, from_ms(0), from_ms(NOW), True, {}, report=report)])
+    assert kinds.of_job(stored_job(handler="send", stored=definition(user=1)), fleet) == "each-slot"

@@ -52,6 +52,7 @@ def test_rerun_without_a_slot_takes_a_cancelled_one_only_as_the_last_error():
         ([failed(M), cancelled(2 * M)], {}, {2 * M}),
         ([cancelled(M), failed(2 * M)], {}, {M}),
         ([cancelled(M), failed(BETWEEN, rerun_of=M)], {}, set()),
+        ([cancelled(M), failed(BETWEEN, rerun_of=M), failed(NOW, rerun_of=2 * M)], {}, set()),
         ([cancelled(BETWEEN, rerun_of=2 * M)], {"lost": [lost(2, 3)]}, {2 * M}),
         ([run(3 * M)], {"lost": [lost(1, 1, "cancelled"), lost(2, 2, "failed")]}, {M}),
     ],
@@ -72,6 +73,16 @@ def test_last_try_decides_whether_a_slot_counts_as_cancelled(runs, metadata, can
 )
 def test_function_without_ctx_has_done_the_slots_before_its_last_successful_call(success, metadata, until_ms):
     assert review(failed(M), success, **metadata).done_until_ms == until_ms
+
+
+def test_cancelled_rerun_does_not_change_where_the_next_repair_begins():
+    found = review(failed(BETWEEN, rerun_of=M), cancelled(NOW, rerun_of=3 * M), lost=[lost(3, 3)])
+    assert found.slot_of_last_failed_rerun_ms() == M
+
+
+def test_export_keeps_the_cancelled_rerun_of_a_lost_slot():
+    found = review(cancelled(BETWEEN, rerun_of=M), lost=[lost(1, 1)])
+    assert found.portable_state().facts.failure_slots == [BETWEEN]
 
 
 def test_pending_cancellation_has_not_ended_the_run():
@@ -134,3 +145,7 @@ def test_cancelled_rerun_is_forgotten_once_its_slot_was_tried_again():
 )
 def test_late_success_without_ctx_is_noted_if_it_is_the_latest_and_work_is_missing(metadata, changes):
     assert successes.record_late_success(job(**metadata), run(5 * M), None, "no-context") == changes
+
+
+def test_late_success_with_ctx_does_not_mark_earlier_slots_as_done():
+    assert successes.record_late_success(job(failures=[M]), run(5 * M), None, "each-slot") == {}

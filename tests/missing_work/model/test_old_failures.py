@@ -9,14 +9,23 @@ from tests.missing_work.model.failed_runs import BETWEEN, EXTRA, failed, review
 from tests.support.job_states import MINUTELY, M, lost
 
 RECENT = [failed(6 * M), failed(7 * M)]
-CANCELLED_RERUN = failed(BETWEEN, rerun_of=M, error=CANCELLED_PREFIX + "ann")
+CANCELLATION = CANCELLED_PREFIX + "ann"
+CANCELLED_RERUN = failed(BETWEEN, rerun_of=M, error=CANCELLATION)
 
 MOVES = {
     "failure": ([failed(M)], {}, [(M, "failed")]),
+    "failures of adjacent slots": ([failed(M), failed(2 * M)], {}, [(M, "failed")]),
+    "failures with a slot between them": ([failed(M), failed(3 * M)], {}, [(M, "failed"), (3 * M, "failed")]),
+    "cancellations of adjacent slots": (
+        [failed(M, error=CANCELLATION), failed(2 * M, error=CANCELLATION)],
+        {},
+        [(M, "cancelled"), (2 * M, "cancelled")],
+    ),
     "failure that is listed already": ([failed(M)], {"lost": [lost(1, 1)]}, [(M, "missed")]),
     "cancelled rerun of a lost slot": ([CANCELLED_RERUN], {"lost": [lost(1, 1)]}, [(M, "cancelled")]),
     "cancelled rerun of a slot that is not missing": ([CANCELLED_RERUN], {}, []),
     "extra run": ([EXTRA], {}, []),
+    "extra run at the time of a slot": ([failed(5 * M, reason="manual")], {}, []),
     "deleted run of a slot": ([], {"failures": [M, 6 * M, 7 * M]}, [(M, "failed")]),
     "deleted run between slots": ([], {"failures": [BETWEEN, 6 * M, 7 * M]}, []),
 }

@@ -79,6 +79,12 @@ FAILURES = {
     "latest repaired": ([failed(1), failed(2), run(10, rerun_of=2)], {"failures": [1], "failed": None}, [1]),
     "later slot still failed": ([failed(2), failed(10, 1), run(11, rerun_of=1)], {"failures": [2]}, [2]),
     "failed again": ([failed(1), failed(2), failed(10, 1), failed(11, 1)], {"failures": [1, 2, 11]}, [2, 1]),
+    "each failed again": ([failed(1), failed(2), failed(10, 1), failed(11, 2)], {"failures": [1, 2, 11]}, [1, 2]),
+    "failed again after a later success": (
+        [failed(1), run(2), failed(10, 1), failed(11, 1)],
+        {"failures": [1, 11]},
+        [1],
+    ),
     "only the rerun is kept": ([failed(1), failed(10, 2), failed(11)], {}, [1, 2, 11]),
     "listed as lost": ([failed(2 * M, M), failed(3 * M, M), failed(4 * M)], {"failures": [3 * M, 4 * M]}, [M, 4 * M]),
 }
@@ -142,7 +148,22 @@ def test_slot_is_repaired_by_a_rerun_of_the_run_that_served_its_request():
     assert not reviewing.review(state, [failed(NOW)]).needs(3 * M, NOW)
 
 
+@pytest.mark.parametrize(
+    "runs",
+    [[run(NOW, rerun_of=2 * M)], [failed(NOW, 3 * M), run(NOW + 1, rerun_of=3 * M)]],
+    ids=["continued rerun of another slot", "another rerun of the slot"],
+)
+def test_requested_slot_is_repaired_if_the_requests_run_or_another_run_of_the_slot_succeeds(runs):
+    state = job(*runs, lost=[lost(3, 3)], **queued(3 * M, NOW))
+    assert not reviewing.review(state, [runs]).needs(3 * M, NOW)
+
+
 @pytest.mark.parametrize(("text", "expected"), [("every 1 min", [ListRuns("job", 50)]), (ONCE, [])])
 def test_last_success_of_a_function_without_ctx_is_read_only_if_the_job_recurs(text, expected):
     state = job(run(8 * M, "running"), text=text, ignores_slot=True, lost=[lost(1, 1)])
     assert reviewing.reads(state, 50) == expected
+
+
+def test_last_success_of_a_function_without_ctx_is_also_read_for_a_failed_slot():
+    state = job(run(8 * M, "running"), ignores_slot=True, failures=[M])
+    assert reviewing.reads(state, 50) == [GetRun("job", M), ListRuns("job", 50)]
