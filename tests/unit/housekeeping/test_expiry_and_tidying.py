@@ -67,6 +67,32 @@ def test_rescheduled_job_is_deleted_30_days_after_its_removal(records, is_remove
     assert (records.store.runs("dropped"), records.metadata("dropped")) == ([], {})
 
 
+def test_hidden_job_keeps_its_definition_and_override_if_its_program_is_running_when_it_expires(records):
+    records.register("dropped")
+    records.store.reschedule("dropped", "every 2 h")
+    deploy(records)
+    records.scan()
+    records.set_time(31 * 24)
+    records.start("rollback", group="v1", registering=True)
+    records.scan()
+    (job,) = overview(records.store, ["dropped"])
+    assert (job.schedule, [version.running_instances for version in job.versions]) == ("every 2 h", [("rollback",)])
+
+
+def test_missing_work_of_a_dropped_job_is_named_once_when_the_job_is_deleted(records, caplog):
+    records.register("dropped")
+    records.lose("dropped", START)
+    deploy(records)
+    records.scan()
+    records.set_time(31 * 24)
+    records.scan()  # The store refuses to delete the job until this scan has removed its definition.
+    assert caplog.messages == []
+    records.scan()
+    assert caplog.messages == [
+        "Job 'dropped' has expired, and was deleted with its missing work: 2026-03-02T00:00:00.000Z (lost)."
+    ]
+
+
 def test_hiding_a_job_changes_nothing_that_decides_what_runs(records):
     records.register("dropped")
     records.run("dropped")
@@ -127,6 +153,18 @@ def test_newest_definition_stays_although_its_holder_is_gone(records):
     records.stop("b")
     records.scan()
     assert list(registrations_of(records.metadata("job"))) == ["v1", "v2"]
+
+
+def test_all_definitions_stay_while_no_instance_has_the_job(records):
+    records.register("job")
+    records.set_time(0, 1)
+    records.start("b", group="v2")
+    records.register("job", "every 2 h", holder="v2")
+    records.crash("a")
+    records.crash("b")
+    records.set_time(2)
+    records.scan()
+    assert [version.schedule for version in overview(records.store)[0].versions] == ["every 2 h", "every 1 h"]
 
 
 @pytest.mark.slow
@@ -255,6 +293,8 @@ def test_restarts_grow_neither_the_views_nor_the_stored_reports(records):
         records.start(f"worker{number}")
         records.stop(f"worker{number}")
     assert overview(records.store)[0].versions[0].instances == ("a", "worker47", "worker48", "worker49")
+    records.scan()
+    assert len(records.store.instances()) == 51  # Stopped instances stay listed for an hour.
     records.set_time(2)
     records.scan()
     assert len(records.store.instances()) == 4

@@ -56,6 +56,25 @@ def test_lost_slot_does_not_spare_a_job_whose_work_is_done(scripted, caplog, kin
     assert "missing work" not in caplog.text
 
 
+def test_dismissed_one_off_that_was_missed_is_not_spared(scripted, caplog):
+    scripted.put("job", At(START))
+    scripted.lose("job", START)
+    scripted.update("job", due=None, failed=True, skipped=[to_ms(START), "missed", 1], expires=scripted.wall_ms())
+    assert expire(scripted) == ["job"]
+    assert scripted.store.dismiss("job", START) == 1
+    scripted.set_time(25)
+    assert (expire(scripted), caplog.messages) == ([], [])
+
+
+def test_missing_work_that_a_deletion_has_named_is_not_named_again(scripted, caplog):
+    put_expired(scripted, status="failed")
+    scripted.store.delete_job("job")
+    (warning,) = caplog.messages
+    scripted.set_time(24)
+    expire(scripted)
+    assert (scripted.store.runs("job"), caplog.messages) == ([], [warning])
+
+
 @pytest.mark.parametrize(
     "changes", [{}, {"retention": 0}, {"stored": StoredDefinition("remind", "Unknown()", {}, {}).encode()}]
 )
@@ -160,6 +179,20 @@ def test_new_instance_gets_time_to_start_an_old_one_off(scripted):
 )
 def test_due_time_moves_back_only_for_a_job_in_code_that_has_a_slot_left(state, changes):
     assert tidying._rewind(define(state, Fleet([])), NOW) == changes
+
+
+@pytest.mark.parametrize(
+    ("due", "starts_early"), [(None, False), (START + 1.5 * HOUR, True)], ids=["has ended", "is due sooner"]
+)
+def test_scan_never_moves_the_due_time_of_an_older_schedule_forward(scripted, due, starts_early):
+    scripted.register("job")
+    scripted.set_time(0, 59, 59.9)
+    if starts_early:
+        stored_runs.run(scripted.store, "job")
+    due_ms = due and to_ms(due)
+    scripted.update("job", due=due_ms)
+    assert scripted.scan() == {}
+    assert scripted.metadata("job").get("due") == due_ms
 
 
 def test_job_that_every_holder_has_removed_is_hidden(scripted):
