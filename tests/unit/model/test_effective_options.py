@@ -31,6 +31,8 @@ def shown_options(store):
         ({}, {"lease": 90, "heartbeat": 20}, {"lease": 12}, DAILY, {"lease_ms": 12_000}),
         ({}, {}, {"lease": 600, "heartbeat": 2}, DAILY, {"lease_ms": 600_000, "heartbeat_ms": 2_000}),
         ({}, {"lease": 10}, {"heartbeat": 8}, DAILY, {"lease_ms": 10_000, "heartbeat_ms": 4_999}),
+        ({}, {"lease": 90, "heartbeat": 20}, {}, DAILY, {"lease_ms": 90_000, "heartbeat_ms": 20_000}),
+        ({}, {}, {"lease": 10.001, "heartbeat": 5}, DAILY, {"lease_ms": 10_001, "heartbeat_ms": 5_000}),
         ({"max_late": 600, "catch_up": 900}, {}, {}, DAILY, {"max_late_ms": 600_000, "catch_up_ms": 900_000}),
         ({"max_late": 600, "catch_up": 900}, {}, {}, ONE_OFF, {}),
         ({"catch_up": 900}, {"max_late": 20}, {}, ONE_OFF, {"max_late_ms": 20_000}),

@@ -63,6 +63,11 @@ def test_job_of_release_1_1_is_judged_by_the_form_of_its_name(name, expected):
     assert was_enqueued(JobState(name, metadata={"handler": "mail", "version": "0123456789abcdef"})) is expected
 
 
+@pytest.mark.parametrize("metadata", [{"handler": "mail"}, {"version": "1"}], ids=["no version", "no handler"])
+def test_job_with_an_incomplete_record_does_not_count_as_enqueued(metadata):
+    assert not was_enqueued(JobState(build("mail", 1, "5e" * 16), metadata=metadata))
+
+
 @pytest.mark.parametrize("name", ["mail", "mail:7", "a" * 32, f"mail:{'a' * 33}", f"mail:{'A' * 32}"])
 def test_other_name_is_not_shortened(name):
     assert shorten(name) == name

@@ -6,10 +6,11 @@ import pytest
 
 from leaselib._model.rules import horizon_ms
 from leaselib._model.unsettled import first_unsettled_for_instance_ms, first_unsettled_ms
-from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
+from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, registered, run, stored_job
 
 AHEAD = 60 * M
 MANUAL = run(9 * M + 5, reason="manual")
+TWO_SCHEDULES = {"since": M, **registered("old", "every 11 min"), **registered("new", at_ms=M)}
 
 # Each case below is a job's state, and the minute of its first unsettled slot. The job has a slot at every minute.
 NEXT_SLOT = 11  # The first slot after NOW, which means that no past slot is waiting.
@@ -49,6 +50,12 @@ RECORDS = {
     "ahead since its definition": (job(run(4 * M), due=AHEAD, since=AHEAD), NEXT_SLOT),
     "ahead after a manual run": (job(MANUAL, due=AHEAD, since=M), NEXT_SLOT),
     "ahead with its run": (job(run(AHEAD - M), due=AHEAD, since=M), NEXT_SLOT),
+    "due time of a sparser schedule": (job(run(4 * M), due=NEXT_SLOT * M, **TWO_SCHEDULES), slot_after(4)),
+    "downtime with two schedules": (job(run(2 * M), due=DUE * M, **TWO_SCHEDULES), DUE),
+    "two schedules under an override": (
+        job(run(4 * M), due=NEXT_SLOT * M, schedule=["every 1 min", M, "ann", ""], **TWO_SCHEDULES),
+        NEXT_SLOT,
+    ),
     "stored": (stored_job(run(7 * M), due=DUE * M), DUE),
     "stored and ahead": (stored_job(due=AHEAD), NEXT_SLOT),
     "stored and finished": (stored_job(), NO_SLOT_LEFT),

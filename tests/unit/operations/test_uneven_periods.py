@@ -56,7 +56,16 @@ EVEN = {
     "later in a weekly night": (Cron("0 23 * * sun"), Cron("0 1 * * mon"), NOON),
     "later month": (Cron("0 9 13 3 *"), Cron("0 9 13 4 *"), NOON),
     "to a one-off": (AT_10, At("2030-03-13T14:00Z"), NOON),
+    "from a one-off": (At("2030-03-13T10:00Z"), AT_14, NOON),
+    "a later slot of the day remains": (AT_14, Cron("0 10,16 * * *"), NOON),
+    "old schedule has ended": (Cron(hour=10, end="2030-03-13T11:00Z"), Cron(hour=9), NOON),
+    "new schedule has not begun": (AT_14, Cron(hour=10, start="2030-03-14T00:00Z"), NOON),
 }
+
+
+class Custom(Cron):
+    def describe(self):
+        return "Custom()"
 
 
 def report():
@@ -114,6 +123,13 @@ def test_change_that_keeps_each_period_is_not_reported(caplog, way, case):
     assert warnings_in(caplog) == []
 
 
+@pytest.mark.parametrize("new", [Custom(hour=14), Cron(hour=9, end="2030-03-13T11:00Z")], ids=["custom", "ended"])
+def test_change_in_code_is_not_reported_if_the_record_shows_no_next_slot(caplog, new):
+    change("replace", AT_10, new, NOON)
+    assert "The last slot was" not in caplog.text
+    assert "Cannot process" not in caplog.text
+
+
 @pytest.fixture
 def morning_report():
     """Return a simulation at noon, whose job "report" has run at 10:00."""
@@ -157,6 +173,15 @@ def test_dashboard_warns_before_the_change(morning_report):
         page = fetch(app, "/act", {**form, "schedule": "0 14 * * *", "preview": "1"})
     overridden.assert_called_once()
     assert "gives the day 2030-03-13 a second run" in page.text
+
+
+def test_dashboard_does_not_warn_about_the_schedule_that_is_already_in_effect(morning_report):
+    morning_report.store.reschedule("report", "0 14 * * *")
+    app = dashboard(morning_report.store, authorize=allow_all)
+    form = hidden_fields(fetch(app, "/job?name=report").body, "reschedule")
+    page = fetch(app, "/act", {**form, "schedule": "0 14 * * *", "preview": "1"})
+    assert page.status == 200
+    assert "a second run" not in page.text
 
 
 @pytest.mark.parametrize(("has_run", "expected_count"), [(True, 1), (False, 0)])
