@@ -77,6 +77,43 @@ def test_failed_extra_run_does_not_suggest_a_repair(scheduler, inbox):
     assert "--missing" not in text
 
 
+@pytest.mark.parametrize("covers_missed", [False, True])
+def test_failure_alert_says_whether_the_next_success_makes_up_for_the_run(scheduler, inbox, covers_missed):
+    scheduler.add(fail, Every(minutes=1), name="sync", covers_missed=covers_missed)
+    with simulate(scheduler) as simulation:
+        simulation.advance(seconds=70)
+    assert ("The job's next success makes up for this run." in inbox.texts[0]) is covers_missed
+
+
+def test_stored_job_that_its_handler_cannot_accept_is_reported_as_overdue(scheduler, inbox):
+    scheduler.handler("remind")(lambda: None)
+    with simulate(scheduler) as simulation:
+        simulation.store.put_job("remind:1", "remind", At(simulation.now), kwargs={"unknown": 1})
+        simulation.advance(minutes=3)
+    assert "remind has not started" in inbox.subjects
+
+
+def test_lost_slots_are_reported_although_their_job_is_removed_meanwhile(scheduler, inbox, monkeypatch, caplog):
+    scheduler.add(lambda ctx: None, Every(hours=1), name="report")
+    with Simulation(scheduler, at=START) as simulation:
+        simulation.advance(seconds=5)
+        scheduler.stop()
+        simulation.advance(hours=2)
+        execute = simulation.store.execute
+
+        def remove_during_the_write(requests, timeout):
+            if "missed" in str(requests) and "report" in scheduler.jobs:
+                scheduler.remove("report")
+            return execute(requests, timeout)
+
+        monkeypatch.setattr(simulation.store, "execute", remove_during_the_write)
+        simulation.start()
+        simulation.advance(seconds=30)
+    assert "report" not in scheduler.jobs
+    assert "lost, because no instance started the job in time" in caplog.text
+    assert inbox.subjects == ["report has lost slots"]
+
+
 def test_ctrl_c_in_an_extra_run_is_not_reported(scheduler, inbox):
     @scheduler.every(days=1)
     def sync():
@@ -295,6 +332,16 @@ def test_subject_of_each_event(inbox, name, reason, subjects):
 
 
 @pytest.mark.parametrize(
+    ("reason", "attempt", "subjects"), [("reset", None, ["The job store has lost data"]), ("unreachable", 1, [])]
+)
+def test_store_error_whose_end_is_never_reported_causes_no_hourly_alert(inbox, reason, attempt, subjects):
+    timeline = Timeline(inbox)
+    timeline.emit("store_error", reason, "sync", attempt)
+    timeline.wait(4000)
+    assert inbox.subjects == subjects
+
+
+@pytest.mark.parametrize(
     ("name", "reason"),
     [
         ("skip", "busy"),
@@ -436,6 +483,7 @@ def test_hang_shows_its_stack_without_variables_and_its_late_return_is_reported(
     text = inbox.texts[inbox.subjects.index("pay hangs")]
     assert f'(most recent call last):\n  File "{__file__}"' in text
     assert "in ask_bank\n    answered.wait(60)" in text
+    assert ", in wait\n" in text.partition("in ask_bank")[2]  # The stack continues into `threading`.
     assert str(1234 * 5678) not in text
     assert inbox.subjects[-1] == "pay has returned late"
 

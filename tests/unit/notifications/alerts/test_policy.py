@@ -1,5 +1,6 @@
 """One instance's alerts beside unusual entries, rivals and failures, on virtual time."""
 
+import re
 from unittest import mock
 
 import pytest
@@ -7,35 +8,38 @@ import pytest
 from leaselib import At, Event, StoreError
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
-from leaselib._notifications.alerts.ledger import MAX_SENDING_MS, Alert, Ledger
+from leaselib._model.time_limits import REQUEST_TIMEOUT_S
+from leaselib._notifications.alerts.ledger import MAX_JOBS, MAX_SENDING_MS, Alert, Ledger
 from leaselib._notifications.alerts.limits import MAX_TOPICS
 from leaselib._notifications.alerts.owners import Program
-from leaselib._notifications.alerts.policy import Alerts
+from leaselib._notifications.alerts.policy import OFFER_MS, Alerts
 from leaselib._notifications.alerts.texts import Incident
 from leaselib._notifications.late_returns import LateReturn
 from leaselib._notifications.listeners import Listeners
+from leaselib._util import clock
 from leaselib.stores import Finding
+from tests.support import stored_runs
 from tests.support.job_records import START
 from tests.support.job_states import M, run
 from tests.support.scripted_records import ALWAYS, ScriptedStore, outage
 
 
 class Instance:
-    """An instance that has only the job `own`. Its alert function records each try."""
+    """An instance that has only one job or handler. Its alert function records each try."""
 
-    def __init__(self, records):
+    def __init__(self, records, name="own"):
         self.records = records
         self.subjects, self.texts = [], []
         self.mail_is_down = False
         self.has_queued_events = False
-        listeners = Listeners()
-        listeners.add_alert(self.mail)
+        self.listeners = Listeners()
+        self.listeners.add_alert(self.mail)
         self.alerts = Alerts(
-            listeners,
+            self.listeners,
             records.store,
             records.wall_ms,
             records.wall_ms(),
-            own_names=lambda: {"own"},
+            own_names=lambda: {name},
             has_queued_events=lambda: self.has_queued_events,
         )
 
@@ -83,6 +87,20 @@ def instance(scripted):
 
 def unsent(records):
     return {entry.name: Alert.decode(entry.text) for entry in records.store.list_entries(EntryKind.UNSENT_ALERTS)}
+
+
+def successor_of(records, name="own"):
+    """Return a new instance that has had time to send what it found in the store."""
+    successor = Instance(records, name)
+    successor.alerts.resume()
+    successor.wait(15)
+    return successor
+
+
+def fail_one_off(instance, name, handler="remind"):
+    instance.records.put(name, At(instance.records.now), handler)
+    stored_runs.run(instance.records.store, name, "failed", error="OSError: no answer")
+    instance.emit("failed", name, handler=handler)
 
 
 def ledger_of(records):
@@ -178,6 +196,46 @@ def test_alert_is_not_offered_if_one_about_the_same_handler_is_waiting_here(scri
     assert [alert.jobs for alert in unsent(scripted).values()] == [("remind:deleted", "remind:1")]
 
 
+def test_overdue_job_without_an_owner_is_reported_while_another_is_offered(scripted, instance):
+    for handler in ("remind", "thank"):  # Only `remind` has an instance.
+        scripted.put(f"{handler}:1", At(START), handler)
+        instance.emit("overdue", f"{handler}:1", handler=handler)
+    instance.wait(1)
+    assert instance.subjects == ["thank has not started"]
+
+
+def test_alert_that_cannot_be_offered_is_sent_here(scripted, instance):
+    scripted.put("remind:1", At(START))
+    scripted.crash("a")  # It still counts as running, but writes no more reports.
+    scripted.store.fail(PutEntry, outage())
+    instance.emit("overdue", "remind:1", handler="remind")
+    instance.wait(0)
+    assert instance.subjects == ["remind has not started"]
+
+
+@pytest.mark.parametrize(
+    ("name", "waited_ms", "subjects"),
+    [
+        ("remind", 0, ["remind has not started"]),
+        ("other", OFFER_MS - 1_000, []),
+        ("other", OFFER_MS, ["remind has not started"]),
+    ],
+)
+def test_offer_is_taken_at_once_by_its_owner_and_later_by_any_program(scripted, instance, name, waited_ms, subjects):
+    scripted.put("remind:1", At(START))
+    instance.emit("overdue", "remind:1", handler="remind")
+    instance.wait(waited_ms / 1000)
+    assert (instance.subjects, successor_of(scripted, name).subjects) == ([], subjects)
+
+
+def test_unsent_alert_is_left_to_the_program_that_has_its_job(scripted, instance):
+    scripted.register("own")
+    scripted.run("own", "failed")
+    instance.fail_to_send("failed")
+    assert successor_of(scripted, "other").subjects == []
+    assert successor_of(scripted, "own").subjects == ["own failed"]
+
+
 @pytest.mark.parametrize("is_waiting_here", [False, True])
 def test_entry_whose_key_does_not_fit_its_alert_is_not_sent(scripted, instance, is_waiting_here):
     key = instance.fail_to_send("failed")
@@ -186,6 +244,16 @@ def test_entry_whose_key_does_not_fit_its_alert_is_not_sent(scripted, instance, 
     sender.alerts.resume()
     sender.wait(5)
     assert sender.subjects == []
+
+
+def test_newer_entry_that_does_not_fit_its_key_does_not_replace_a_waiting_alert(scripted, instance):
+    scripted.register("own")
+    scripted.run("own", "failed")
+    key = instance.fail_to_send("failed")
+    instance.wait(1)
+    ledger_of(scripted).save(key, Alert("future", "other", "A new kind of problem", "", since_ms=scripted.wall_ms()))
+    instance.wait(60)
+    assert instance.subjects == ["own failed"]
 
 
 def test_alert_for_a_function_that_this_program_lacks_stays_in_the_store(scripted, instance):
@@ -259,6 +327,38 @@ def test_new_losses_are_held_back_after_too_many_alerts(instance):
     assert len(instance.subjects) == MAX_TOPICS
 
 
+def test_each_function_hears_of_each_lost_slot_once_although_another_function_raises(instance):
+    chatted = []
+    instance.listeners.add_alert(lambda subject, text: chatted.append(subject))
+    instance.mail_is_down = True
+    for job in ("report", "backup"):
+        instance.emit("skip", job, "missed")
+        instance.wait(20)
+    assert chatted == ["report has lost slots", "backup has lost slots"]
+
+
+def test_lost_slots_are_reported_to_every_function(instance):
+    chatted = []
+    instance.listeners.add_alert(lambda subject, text: chatted.append(subject))
+    instance.emit("skip", reason="missed")
+    instance.wait(20)
+    assert instance.subjects == chatted == ["own has lost slots"]
+
+
+@pytest.mark.parametrize("is_sent", [True, False])
+def test_job_that_fails_again_does_not_exceed_the_limit_of_topics(scripted, instance, is_sent):
+    for number in range(MAX_TOPICS):
+        instance.emit("failed", f"job-{number}")
+    if is_sent:
+        instance.wait(1)
+    else:
+        instance.alerts.step()  # This only saves the alerts.
+    other = Instance(scripted)
+    other.emit("failed", "job-0")
+    other.wait(1)
+    assert other.subjects == ([] if is_sent else ["job-0 failed"])
+
+
 @pytest.mark.parametrize(("state", "subjects"), [("fine", 0), ("unreadable", 1), ("hung", 1)])
 def test_delayed_alert_is_dropped_only_if_its_job_is_known_to_be_fine(scripted, instance, state, subjects):
     scripted.register("own")
@@ -269,6 +369,61 @@ def test_delayed_alert_is_dropped_only_if_its_job_is_known_to_be_fine(scripted, 
         scripted.start("a", hung_calls=(("own", 0),))
     instance.wait(60)
     assert (len(instance.subjects), unsent(scripted)) == (subjects, {})
+
+
+def test_held_back_alert_about_a_deleted_job_does_not_report_an_earlier_job_again(scripted, instance):
+    for name in ("remind:reported", "remind:deleted"):
+        fail_one_off(instance, name)
+        instance.wait(1)
+    scripted.store.delete_job("remind:deleted")
+    instance.wait(3600)
+    assert instance.subjects == ["remind failed"]
+
+
+@pytest.mark.parametrize(
+    ("state", "remaining"),
+    [
+        ("deleted", "'remind:early'"),
+        ("deleted, and another job is unreadable", "'remind:early'"),
+        ("failed", "'remind:late'"),
+    ],
+)
+def test_delayed_alert_names_jobs_that_it_had_no_room_for_only_if_the_rest_are_fine(
+    scripted, instance, state, remaining
+):
+    instance.mail_is_down = True
+    fail_one_off(instance, "remind:early")
+    for number in range(MAX_JOBS - 1):
+        instance.emit("failed", f"remind:deleted-{number}", handler="remind")
+    fail_one_off(instance, "remind:late")
+    instance.wait(0)
+    scripted.start("b", handlers=("thank",))
+    fail_one_off(Instance(scripted), "thank:1", "thank")
+    if state != "failed":
+        scripted.store.delete_job("remind:late")
+    if "unreadable" in state:
+        scripted.store.damage("thank:1")
+    instance.mail_is_down = False
+    instance.wait(60)
+    assert f"The problem remains for {remaining}." in instance.texts[-1]
+
+
+@pytest.mark.parametrize("state", ["hung", "interrupted"])
+def test_delayed_alert_describes_no_failure_if_the_remaining_job_has_no_failed_run(scripted, instance, state):
+    scripted.put("remind:stuck", At(scripted.now))
+    if state == "hung":
+        scripted.start("a", handlers=("remind",), hung_calls=(("remind:stuck", 0),))
+    else:
+        slot_ms = stored_runs.run(scripted.store, "remind:stuck", "running", lease_ms=1_000)
+        scripted.sleep(2)
+        closing = stored_runs.claim(scripted.store, "remind:stuck", slot_ms, token="other", max_attempts=1)
+        assert closing.outcome == "interrupted"
+    instance.mail_is_down = True
+    for name in ("remind:stuck", "remind:deleted"):
+        instance.emit("failed", name, handler="remind")
+    instance.wait(60)
+    assert instance.texts[-1].startswith("This alert was delayed. The problem remains for 'remind:stuck'.")
+    assert "For the details, use `leaselib runs URL remind:stuck`." in instance.texts[-1]
 
 
 def test_program_is_identified_by_its_names_in_any_order(scripted):
@@ -283,7 +438,28 @@ def test_alert_names_every_instance_with_a_hung_call_of_its_job(scripted, instan
         scripted.start(runner, hung_calls=((job, 0),))
     instance.emit(name, reason=reason)
     instance.wait(0)
-    assert "may still do the work: a, b." in instance.texts[0]
+    assert "may still do the work: a, b. Other instances may have a hung call too" in instance.texts[0]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_hung", "says_so"), [("interrupted", False, True), ("interrupted", True, False), ("lost", False, False)]
+)
+def test_alert_says_that_nothing_needs_a_rerun_only_in_place_of_advising_one(
+    scripted, instance, name, is_hung, says_so
+):
+    scripted.register("own")
+    if is_hung:  # Its work may be missing after a restart.
+        scripted.start("a", hung_calls=(("own", 0),))
+    instance.emit(name)
+    instance.wait(0)
+    assert ("a repair has nothing to rerun" in instance.texts[0]) is says_so
+
+
+def test_hang_alert_advises_a_check_before_any_instance_has_reported_a_hung_call(scripted, instance):
+    scripted.register("own")
+    instance.emit("lost", reason="timeout")
+    instance.wait(0)
+    assert "check `leaselib status URL --hung` before a repair." in instance.texts[0]
 
 
 def test_hang_alert_warns_of_the_instances_that_have_not_reported_yet(scripted, instance):
@@ -336,6 +512,27 @@ def test_late_return_is_not_covered_by_the_later_alert_of_another_instance(scrip
     assert instance.subjects == other.subjects == ["own has returned late"]
 
 
+def test_successor_reports_each_late_return_that_a_killed_instance_was_gathering(scripted, instance):
+    instance.return_late(M)
+    instance.wait(0.5)
+    instance.return_late(2 * M)
+    instance.wait(1.2)
+    (text,) = successor_of(scripted).texts
+    assert (instance.texts, text.count("`leaselib dismiss")) == ([], 2)
+
+
+@pytest.mark.parametrize(
+    ("takeover", "commands"), [("running", ["cancel", "dismiss"]), ("failed", ["dismiss"]), (None, ["dismiss"])]
+)
+def test_late_return_advises_a_cancel_only_if_another_attempt_is_known_to_run(scripted, instance, takeover, commands):
+    if takeover is None:  # The run has been deleted, or cannot be read.
+        instance.alerts.receive_late_return(LateReturn(run(M), None, scripted.wall_ms()))
+    else:
+        instance.return_late(M, takeover)
+    instance.wait(3)
+    assert re.findall(r"`leaselib (\w+)", instance.texts[0]) == commands
+
+
 @pytest.fixture
 def batches(scripted, monkeypatch):
     """Return the round trips to the store. No instance is left whose reports would count."""
@@ -364,6 +561,17 @@ def test_round_trips_for_the_first_alert_do_not_grow_with_the_failures(scripted,
     assert len(unsent(scripted)) == min(jobs - 1, MAX_TOPICS)
 
 
+def test_job_that_keeps_failing_does_not_rewrite_its_held_back_alert(instance, batches):
+    for _ in range(2):
+        instance.emit("failed")
+        instance.wait(5)
+    batches.clear()
+    for _ in range(3):
+        instance.emit("failed")
+        instance.wait(5)
+    assert (instance.subjects, batches) == (["own failed"], [])
+
+
 def test_overdue_jobs_of_another_program_are_offered_together(scripted, instance, batches):
     for number in range(200):
         scripted.put(f"remind:{number}", At(START))
@@ -385,6 +593,41 @@ def test_locked_entry_is_no_outage_in_which_both_rivals_send(scripted, instance)
     instance.wait(0)
     assert instance.subjects == []
     assert unsent(scripted)[key].since_ms == scripted.wall_ms()
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_locked", "waits_s"),
+    [(PutEntry, False, 0), (PutEntry, True, REQUEST_TIMEOUT_S), (ListEntries, True, 0)],
+    ids=["failed write", "write that waits for a locked file", "locked read"],
+)
+def test_alert_that_an_outage_keeps_from_being_saved_is_not_left_to_a_rival(
+    scripted, instance, monkeypatch, kind, is_locked, waits_s
+):
+    def refuse(_):
+        scripted.sleep(waits_s)
+        raise StoreError("The store refused.", transient=True, locked=is_locked)
+
+    monkeypatch.setattr(clock.SYSTEM, "boot_ns", lambda: scripted.wall_ms() * 1_000_000)
+    key = Instance(scripted).fail_to_send("failed")
+    scripted.store.send_request(PutEntry(EntryKind.ALERTS, f"{key}/rival", "sending"))
+    scripted.sleep(1)
+    scripted.crash("a")
+    scripted.store.before(kind, refuse)
+    instance.emit("failed")
+    instance.alerts.close()
+    instance.wait(waits_s)
+    assert instance.subjects == ["own failed"]
+
+
+def test_alert_that_a_rival_sends_just_before_the_reservation_is_not_sent_again(scripted, instance):
+    rival = Instance(scripted)
+    scripted.crash("a")
+    for one in (instance, rival):
+        one.emit("failed")
+        one.alerts.step()  # This only saves the alert.
+    scripted.store.before(PutEntry, lambda _: rival.wait(0))
+    instance.wait(5)
+    assert (instance.subjects, rival.subjects) == ([], ["own failed"])
 
 
 def test_instances_that_save_at_the_same_time_keep_the_limit_of_topics(scripted):

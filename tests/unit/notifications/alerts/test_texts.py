@@ -29,7 +29,12 @@ def test_lost_slot_that_needs_no_rerun_gets_no_alert(error, has_alert):
 
 @pytest.mark.parametrize(
     ("record", "has_alert"),
-    [(run(M), True), (run(M, reason="manual"), False), (run(M, reason="manual", runner=IMPORT_RUNNER), False)],
+    [
+        (run(M), True),
+        (run(2 * M, rerun_of=M), True),
+        (run(M, reason="manual"), False),
+        (run(M, reason="manual", runner=IMPORT_RUNNER), False),
+    ],
 )
 def test_ctrl_c_gets_an_alert_only_if_it_leaves_a_slot_undone(record, has_alert):
     assert (alert_for("failed", failure=capture_failure(KeyboardInterrupt()), record=record) is not None) == has_alert
