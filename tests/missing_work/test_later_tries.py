@@ -452,3 +452,19 @@ def test_fake_context_passes_the_exception_on(attempt, caplog):
 @pytest.mark.parametrize(("delay_h", "number", "wait_h"), [(1, 1, 1), (1, 5, 16), (1, 10**9, 24), (48, 3, 48)])
 def test_delay_doubles_until_it_reaches_a_day(delay_h, number, wait_h):
     assert RetryPolicy(10**9, delay_h * 3_600_000).delay_after_ms(number) == wait_h * 3_600_000
+
+
+def test_takeover_that_fails_with_another_error_is_not_said_to_have_used_up_its_tries(site):
+    kill_at_the_write(site)
+    site.steps.append(lambda ctx: int("tea"))
+    site.simulation.start()
+    site.simulation.advance(minutes=5)
+    assert site.runs() == [("failed", 2)]
+    assert site.store.runs(JOB)[0].error == "ValueError: invalid literal for int() with base 10: 'tea'"
+
+
+def test_try_that_fails_after_its_job_was_purged_only_loses_its_run(site):
+    reasons = []
+    site.scheduler.on("lost", lambda event: reasons.append(event.reason))
+    site.play(lambda ctx: (site.store.purge(JOB, force=True), fail(ctx)), minutes=2)
+    assert (reasons, site.calls) == (["refused"], [1])

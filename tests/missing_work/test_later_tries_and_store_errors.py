@@ -136,3 +136,25 @@ def test_last_try_gives_up_although_the_store_would_refuse_another(site, caplog)
     site.play(fail, fail, refuse_and_fail, minutes=32)
     assert site.store.runs(JOB)[0].error == "OSError: no mail today (gave up after try 3)"
     assert "Cannot update the tries" not in caplog.text
+
+
+def test_rejection_that_follows_a_brief_outage_costs_no_try(site):
+    outage = FailingStore(site, ERRORS["unreachable"], duration_s=0.01)
+    rejection = FailingStore(site, ERRORS["rejected"], duration_s=10)
+    rejection.begins_at = is_next_try
+    site.play(lambda ctx: (outage.begin(), fail(ctx)), minutes=13)
+    assert (site.calls, site.runs()) == ([1, 11], [("failed", 1), ("success", 1)])
+
+
+def test_malformed_job_ends_its_tries_even_while_the_whole_store_rejects_requests(site):
+    store = FailingStore(site, ERRORS["rejected"], duration_s=10)
+    execute = site.store.execute
+    read_errors = iter([ERRORS["rejected"](), StoreError("The record is malformed.", job=JOB)])
+
+    def answer(request, timeout):
+        is_affected = store.has_begun and isinstance(request, GetJobStates)
+        return (is_affected and next(read_errors, None)) or execute([request], timeout)[0]
+
+    site.store.execute = lambda requests, timeout: [answer(request, timeout) for request in requests]
+    site.play(lambda ctx: (store.begin(), fail(ctx)), minutes=3)
+    assert site.store.runs(JOB)[0].error == "OSError: no mail today (the store refused the next try)"

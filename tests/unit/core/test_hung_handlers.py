@@ -6,16 +6,20 @@ import pytest
 
 from leaselib import overview
 from leaselib._core.attempts.leases import TOO_MANY_HUNG
+from leaselib._core.shard import MAX_HUNG_HANDLERS
 from tests.support.core_scenarios import (
     ACTION_POLL_MS,
     END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
+    MINUTE_MS,
+    SLOT_MS,
     fail_requests,
     locked,
     running_attempt,
+    without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
 
 def test_max_runtime_aborts_without_waiting_for_a_heartbeat():
@@ -146,3 +150,41 @@ def test_store_is_not_blamed_for_the_lease_of_a_handler_that_hung_during_a_heart
     world.inject(Delivery(back_ms=2_000), "heartbeat")
     world.advance(2 * LEASE_MS)
     assert a.summary("lost", "store_error") == [("lost", "timeout")]
+
+
+def test_cancellation_does_not_make_a_handler_hung_while_its_outcome_awaits_the_store():
+    world, a, _ = running_attempt(Work(1_000))
+    fail_requests(world, locked(), lambda request: request.kind == "finish")
+    world.advance(2_000)
+    world.store.cancel("job")
+    world.advance(2 * LEASE_MS)
+    world.restore()
+    world.advance(2_000)
+    assert a.summary(*END_EVENTS) == [("success", None)]
+
+
+def test_cancellation_does_not_give_a_handler_that_has_timed_out_another_lease():
+    world, a, _ = running_attempt(max_runtime=1)
+    world.advance(LEASE_MS // 2)
+    world.store.cancel("job")
+    world.advance(LEASE_MS // 2 + 1_000)
+    assert (a.summary("lost"), a.free_workers) == ([("lost", "cancelled")], 4)
+
+
+@pytest.mark.parametrize("stall_ms", [0, 10_000])
+def test_expired_lease_of_a_hung_handler_delays_the_next_slot_only_briefly_after_a_stall(stall_ms):
+    world, a, _ = running_attempt(max_runtime=1, lease=6, max_attempts=1, every=60)
+    world.advance(MINUTE_MS - 1_000)
+    a.freeze(stall_ms)
+    world.advance(1_000 + stall_ms)
+    assert [event.slot_ms for event in a.events("start")] == [START_MS, SLOT_MS]
+
+
+def test_claim_whose_response_was_lost_starts_its_run_although_too_many_handlers_have_hung_since():
+    world = World()
+    a = world.instance(without_catch_up(max_attempts=1))
+    world.inject(lost_response(100), "claim", times=1)
+    world.advance(MINUTE_MS + 50)
+    a.coordinator.instance.hung_handlers["job"] = MAX_HUNG_HANDLERS
+    world.advance(1_000)
+    assert world.run(SLOT_MS).status == "success"

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import END_EVENTS, locked, running_attempt
+from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, locked, running_attempt, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
 
 
@@ -96,3 +96,40 @@ def test_release_is_reported_once_although_the_run_cannot_be_read_before_the_sto
     a.abandon()
     world.advance(2_000)
     assert [(event.name, event.handed_over) for event in a.events(*END_EVENTS)] == [("interrupted", True)]
+
+
+def test_attempt_that_is_stopped_before_its_thread_starts_late_is_only_handed_over():
+    world = World()
+    a = world.instance(spec(), start=False)
+    start_attempt, won = a.start_attempt, []
+    a.start_attempt = won.append  # The thread does not begin yet.
+    a.start()
+    world.advance(0)
+    a.stop()
+    a.freeze(LEASE_MS)
+    start_attempt(*won)
+    world.advance(LEASE_MS + 1_000)
+    assert [(event.name, event.handed_over) for event in a.events()] == [("interrupted", True)]
+
+
+def test_hand_over_is_not_reported_as_a_failure_if_the_next_attempt_fails_at_once():
+    world, a, _ = running_attempt(Work(600_000, abort_delay_ms=0))
+    world.work = lambda instance, attempt: Work(0, "boom")
+    world.inject(Delivery(out_ms=1_000), "get", of="a")
+    a.stop()
+    world.advance(10)
+    b = world.instance(spec(every=3_600), name="b")
+    world.advance(2_000)
+    assert (a.summary(*END_EVENTS), b.summary(*END_EVENTS)) == ([("interrupted", "stopping")], [("failed", None)])
+
+
+def test_stop_during_an_outage_does_not_wait_for_the_scan_for_dead_runs():
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    world.cut()
+    world.advance(3 * HEARTBEAT_MS)
+    assert world.sent("scan")
+    a.stop()
+    world.advance(10)
+    assert a.coordinator.is_drained()
