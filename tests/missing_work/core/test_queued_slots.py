@@ -88,6 +88,7 @@ def test_job_whose_run_covers_them_loses_no_slots(kind):
     backlog = Backlog(World(), kind, 15_000, covers_missed=True)
     backlog.world.advance(MINUTE_MS)
     assert (backlog.started(), backlog.lost()) == ([0, 4], [])
+    assert backlog.skips() == [(number, "overlap", 1) for number in (1, 2, 3)]
 
 
 @both_kinds

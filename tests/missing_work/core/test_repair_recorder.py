@@ -4,6 +4,7 @@ import pytest
 
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
 from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.rules import MAX_KEPT_FAILURES
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import fail_requests, locked, running_attempt, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
@@ -68,3 +69,11 @@ def test_slot_stays_listed_if_the_job_cannot_be_read_after_its_late_success():
     fail_requests(world, locked(), lambda request: request.kind == "states")
     world.advance(1_000)
     assert (world.metadata()["failures"], a.warnings) == ([START_MS], [])
+
+
+def test_failed_slots_stay_listed_although_more_fail_than_the_record_can_name():
+    world = World()
+    world.work = lambda instance, attempt: Work(0, "boom")
+    world.instance(spec(every=1, history_size=10))
+    world.advance(MAX_KEPT_FAILURES * 1_000)
+    assert sorted(lost(world) + world.metadata()["failures"]) == list(range(START_MS, world.now_ms + 1, 1_000))

@@ -2,9 +2,14 @@
 
 import pytest
 
-from leaselib._core.attendance import Attendance
+from leaselib import Every
+from leaselib._core.attendance import DOWNTIME_MS, Attendance
 from leaselib._core.state.capacity import CODE_SOURCE
 from leaselib._model.entries import Entry, InstanceInfo
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._util.clock import from_ms
+from tests.support.core_scenarios import without_catch_up
+from tests.support.harness import START_MS, Work, World, spec
 from tests.support.job_states import NOW, M, job, registered, run
 
 
@@ -31,3 +36,25 @@ def test_other_instance_is_a_backup_only_for_what_it_has(source, fields, is_back
 def test_other_instance_has_only_the_schedule_that_it_has_registered(group, has_it):
     state = job(**registered("old"), **registered("new", "every 2 min"))
     assert started_beside(group=group).saw_schedule_at_start(state, "every 1 min") == has_it
+
+
+def test_slot_that_waits_through_two_deploys_is_not_missed_because_the_first_has_added_a_job():
+    world = World()
+    world.work = lambda instance, attempt: Work(3_600_000, abort_delay_ms=0)
+    rare_heartbeats = {"every": 3_600, "lease": 600, "heartbeat": 100}
+    job = spec(**rare_heartbeats)._replace(schedule=Every(3_600, start=from_ms(START_MS + 5_000)))
+    # Another program has scheduled this job before, and its next slot is still ahead.
+    world.store.send_request(UpdateJobMetadata.of("added", {"due": START_MS + 3_600_000}))
+
+    def start_busy(name, *jobs):
+        return world.instance(spec(f"long-{name}", catch_up=600, **rare_heartbeats), job, *jobs, name=name, workers=1)
+
+    first = start_busy("first")
+    world.advance(DOWNTIME_MS + 10_000)
+    start_busy("second", without_catch_up("added", **rare_heartbeats))
+    world.advance(1_000)
+    first.stop()
+    world.advance(DOWNTIME_MS + 10_000)
+    third = world.instance(job, name="third")
+    world.advance(1_000)
+    assert third.summary("skip", "start") == [("start", "catch-up")]

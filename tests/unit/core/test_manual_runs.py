@@ -4,10 +4,14 @@ import itertools
 
 import pytest
 
-from leaselib._core import InstanceState, WorkerCapacity
+from leaselib import At
+from leaselib._core import CodeJob, InstanceState, WorkerCapacity
+from leaselib._core.shard import MAX_HUNG_HANDLERS
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (
     LEASE_MS,
+    MINUTE_MS,
     SLOT_MS,
     create_dead_run,
     create_finished_run,
@@ -209,3 +213,46 @@ def test_manual_run_does_not_take_the_place_of_a_slot_in_the_same_millisecond():
     a.run_now()
     world.advance(3_000)
     assert [(e.reason, e.slot_ms) for e in a.events("start")] == [("manual", SLOT_MS + 1), ("scheduled", SLOT_MS)]
+
+
+def test_manual_run_is_refused_while_a_due_slot_is_deferred_after_an_outage():
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(MINUTE_MS - 10_000)
+    create_dead_run(world)  # Its lease is still live after the outage, so the next slot waits for its outcome.
+    world.cut()
+    world.advance(11_000)
+    world.restore()
+    world.advance(2_100)
+    a.run_now()
+    world.advance(0)
+    assert (a.manual_outcomes, a.summary("skip")) == (["overlap"], [("skip", "overlap")])
+
+
+def test_manual_run_lets_a_due_one_off_go_first():
+    world = World()
+    a = world.instance(spec(jitter=5)._replace(schedule=At(from_ms(SLOT_MS))))
+    world.advance(MINUTE_MS + 1_000)
+    a.run_now()
+    world.advance(0)
+    assert (a.manual_outcomes, a.summary("start")) == (["overlap"], [("start", "scheduled")])
+
+
+def test_manual_run_follows_a_slot_that_was_left_to_other_instances_and_has_finished_there():
+    world = World()
+    a = world.instance(without_catch_up())
+    a.coordinator.instance.hung_handlers["job"] = MAX_HUNG_HANDLERS
+    world.advance(MINUTE_MS + 1_000)
+    create_finished_run(world, SLOT_MS)
+    a.coordinator.instance.hung_handlers.clear()
+    a.run_now()
+    world.advance(0)
+    assert a.manual_outcomes == ["won"]
+
+
+def test_single_run_of_a_new_process_has_the_time_of_the_store_as_its_slot():
+    world = World()
+    a = world.instance()
+    a.decide(lambda now_ms: a.coordinator.run_detached(CodeJob(*spec()), now_ms))
+    world.advance(0)
+    assert (a.manual_outcomes, [event.slot_ms for event in a.events("success")]) == (["won"], [START_MS])

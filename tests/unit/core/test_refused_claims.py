@@ -2,9 +2,10 @@
 
 import dataclasses
 
-from leaselib import Every
+from leaselib import Cron, Every
 from leaselib._core.claims.slots import ZONE_MISMATCH
 from leaselib._model.records import ClaimResponse
+from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     LEASE_MS,
@@ -13,10 +14,13 @@ from tests.support.core_scenarios import (
     TAKEOVER_BOUND_MS,
     create_dead_run,
     create_finished_run,
+    fail_requests,
+    finish_run,
+    locked,
     runner_and_backup,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, LocalTimes, World, spec
+from tests.support.harness import START_MS, Delivery, LocalTimes, Work, World, spec
 
 
 def test_new_run_reports_the_dead_run_that_it_supersedes():
@@ -130,3 +134,36 @@ def test_slot_before_a_deleted_run_is_claimed_once_and_then_lost():
     world.advance(10_000)
     assert [claim.body.slot_ms for claim in world.sent("claim")] == [START_MS, SLOT_MS]
     assert a.summary("skip") == [("skip", "late")]
+
+
+def test_catch_up_is_skipped_if_its_slot_has_overlapped_a_run_that_has_ended_since():
+    world = World()
+    a = world.instance(spec(jitter=5))
+    world.advance(1_000)
+    create_dead_run(world, START_MS - 1_000)
+    assert world.store.claim("job", from_ms(START_MS), "token", "other").outcome == "overlap"
+    finish_run(world, START_MS - 1_000)
+    world.advance(MINUTE_MS + 5_000)
+    assert a.summary("skip", "start") == [("skip", "overlap"), ("start", "scheduled")]
+
+
+def test_slot_after_an_ordinary_overlap_runs_although_the_job_cannot_be_read():
+    world = World()
+    world.work = lambda instance, attempt: Work(15_000)
+    a = world.instance(spec(every=10))
+    world.advance(5_000)
+    fail_requests(world, locked(), lambda request: request.kind == "states")
+    world.advance(16_000)
+    assert [event.slot_ms - START_MS for event in a.events("start")] == [0, 20_000]
+
+
+def test_last_slot_of_a_stored_job_is_reported_if_it_repeats_a_local_time():
+    world = World()
+    schedule = Cron("1 22 * * *", "Europe/London", end=from_ms(SLOT_MS + 1_000))
+    world.store.put_job("job", "send", schedule)
+    # An instance with other time zone data has run the job for that local time a minute earlier.
+    world.store.send_request(UpdateJobMetadata.of("job", {"local": [START_MS, schedule.local(SLOT_MS)]}))
+    a = world.instance()
+    a.add_handler()
+    world.advance(MINUTE_MS + 1_000)
+    assert a.summary() == [("skip", "repeated")]

@@ -11,8 +11,10 @@ from tests.support.core_scenarios import (
     MINUTE_MS,
     SLOT_MS,
     create_dead_run,
+    fail_requests,
     finish_run,
     hourly,
+    locked,
     running_attempt,
     without_catch_up,
 )
@@ -255,3 +257,29 @@ def test_slot_that_was_given_a_worker_is_not_claimed_after_its_job_is_removed():
     a.remove()
     world.advance(1_000)
     assert (world.sent("claim"), a.free_workers) == ([], 1)
+
+
+def test_waiting_caller_is_served_while_a_slot_is_left_to_older_instances():
+    world = World()
+    first = world.instance(spec(), name="first")
+    world.advance(1_000)
+    first.kill()
+    world.advance(MINUTE_MS)
+    a = world.instance(without_catch_up(max_late=50))
+    request_run(world, wait_ms=10_000)
+    world.advance(10_000)
+    assert a.summary("start") == [("start", "manual")]
+
+
+def test_rerun_does_not_supersede_a_late_slot_while_the_job_cannot_be_read():
+    world = World()
+    world.work = lambda instance, attempt: Work(70_000 if attempt.job.name == "long" else 0)
+    a = world.instance(hourly("long"), spec(), workers=1)
+    world.advance(1_000)
+    queue_rerun(world, a)
+    world.advance(1_000)
+    fail_requests(world, locked(), lambda request: request.kind == "states")
+    world.advance(70_000)
+    world.restore()
+    world.advance(15_000)
+    assert a.summary("start")[1:] == [("start", "scheduled"), ("start", "manual")]

@@ -1,5 +1,7 @@
 """Startup runs that meet busy workers, removals, refusals and store errors."""
 
+import weakref
+
 import pytest
 
 from leaselib import At
@@ -264,3 +266,25 @@ def test_run_waits_for_the_last_slot_of_a_schedule_while_another_instance_may_cl
     assert a.summary("start") == ([] if waits else [("start", "manual")])
     world.advance(2 * RECHECK_MS)
     assert a.summary("start") == [("start", "manual")]
+
+
+def test_run_starts_as_soon_as_a_worker_is_free(world):
+    a = with_busy_worker(world, RECHECK_MS // 2)
+    a.add(on_start())
+    world.advance(RECHECK_MS // 2)
+    assert [event.job for event in a.events("start")] == ["other", "job"]
+
+
+def test_job_that_is_removed_while_its_run_waits_does_not_stay_in_memory(world):
+    a = with_busy_worker(world, 600_000)
+
+    def handler():
+        pass
+
+    reference = weakref.ref(handler)
+    a.add((*on_start()._replace(schedule=At(from_ms(START_MS))), handler))
+    del handler
+    world.advance(10)
+    a.remove()
+    world.advance(3 * RECHECK_MS)
+    assert reference() is None
