@@ -9,6 +9,7 @@ from leaselib._model.requests import ScanExpired
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
+    LEASE_MS,
     TAKEOVER_BOUND_MS,
     create_dead_run,
     hourly,
@@ -153,3 +154,28 @@ def test_waiting_slot_that_overlapped_a_handed_over_run_does_not_start():
     a.stop()
     world.advance(25_000)
     assert b.summary("start") == [("start", "hand-over")]
+
+
+def test_slot_whose_claim_travels_with_the_scan_is_not_given_up_for_a_handed_over_run():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000 if instance.name == "a" else 0, abort_delay_ms=0)
+    a = world.instance(spec(jitter=20, catch_up=0), share=0.0)
+    b = world.instance(spec(jitter=20, catch_up=0), name="b", share=1.0)
+    world.advance(121_000)
+    b.freeze(20_000)  # When it wakes up, both its scan and its claim are due.
+    a.stop()
+    world.advance(25_000)
+    assert b.summary("start", "success") == [("start", "scheduled"), ("success", None)]
+
+
+def test_outage_that_is_shorter_than_a_lease_does_not_delay_a_takeover_beyond_its_end():
+    world = World()
+    a = world.instance(without_catch_up(every=3_600))
+    world.advance(4_000)
+    create_dead_run(world)
+    world.advance(LEASE_MS - 500)
+    world.cut()
+    world.advance(15_000)
+    world.restore()
+    world.advance(2_100)
+    assert a.summary("start") == [("start", "takeover")]

@@ -5,7 +5,15 @@ import itertools
 import pytest
 
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import ERROR_THEN_OK, SLOT_MS, store_events
+from tests.support.core_scenarios import (
+    ERROR_THEN_OK,
+    MINUTE_MS,
+    SLOT_MS,
+    create_dead_run,
+    hourly,
+    store_events,
+    without_catch_up,
+)
 from tests.support.harness import DELIVERED, START_MS, Delivery, Work, World, lost_request, spec, transient_error
 
 WRITES = ("claim", "heartbeat", "finish", "release", "probe")
@@ -214,3 +222,56 @@ def test_unanswered_poll_delays_a_slot_by_at_most_a_third_of_its_lease():
     world.advance(3_000)
     assert store_events(a) == ERROR_THEN_OK
     assert [event.slot_ms for event in a.events("start")] == [START_MS + 10_000]
+
+
+def test_jobs_that_wait_for_a_worker_keep_their_order_through_an_outage():
+    world = World()
+    world.work = lambda instance, attempt: Work(5_000 if attempt.job.name == "job2" else 0)
+    names = [f"job{number}" for number in range(8)]
+    a = world.instance(*map(hourly, names), workers=1)
+    world.advance(1_000)
+    world.inject(lost_request(), times=1)
+    world.advance(5_000)
+    assert (store_events(a), [event.job for event in a.events("start")]) == (ERROR_THEN_OK, names)
+
+
+def test_slots_of_an_outage_are_missed_rather_than_busy_although_no_worker_was_free():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(
+        spec("long", every=3_600, on_store_loss="continue"), without_catch_up(every=10, max_late=5), workers=1
+    )
+    world.advance(11_000)
+    world.cut()
+    world.advance(10_000)
+    world.restore()
+    world.advance(8_000)
+    assert [(event.reason, event.slot_ms - START_MS) for event in a.events("skip")] == [
+        ("missed", 10_000),
+        ("missed", 20_000),
+    ]
+
+
+def test_outage_does_not_end_while_the_claim_that_would_test_a_full_store_is_deferred():
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(MINUTE_MS - 10_000)
+    create_dead_run(world)  # Its lease is still live after the outage, so the next slot waits for its outcome.
+    world.cut()
+    world.advance(11_000)
+    world.cut("claim")
+    world.advance(15_000)
+    assert store_events(a) == ERROR_THEN_OK[:1]
+
+
+def test_first_claim_that_gets_through_ends_the_outage_and_the_others_start_together():
+    world = World()
+    world.work = lambda instance, attempt: Work(600_000)
+    a = world.instance(*(without_catch_up(f"job{number}", every=10) for number in range(4)))
+    world.advance(9_000)
+    world.inject(lost_request(), "claim", times=1)
+    world.advance(1_000)
+    world.inject(Delivery(back_ms=100))
+    world.advance(1_000)
+    first_ms, *others_ms = (at_ms for at_ms, event in a.emitted if event.name == "start")
+    assert others_ms == [first_ms + 100] * 3

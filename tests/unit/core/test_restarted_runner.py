@@ -78,3 +78,24 @@ def test_restart_of_all_instances_resumes_the_run_before_the_next_slot(kind, see
     assert 0 < site.slot_ms + 60_000 - to_ms(site.run.lease_end) <= 5_000
     site.advance_past_the_lease(15_000)
     assert (site.run.status, site.run.attempt) == ("running", 2)
+
+
+def test_restart_of_all_instances_resumes_a_stored_job_with_the_next_poll_if_its_next_slot_is_far():
+    site = Site("stored", others=1, every=120)
+    site.world.advance(5_000)
+    for instance in (site.runner, *site.others):
+        instance.kill()
+    site.world.advance(1_000)
+    site.start("restart")
+    site.advance_past_the_lease(1_300)
+    assert (site.run.attempt, site.run.runner) == (2, "restart")
+
+
+def test_restart_does_not_go_first_if_the_lease_outlasts_the_next_slot():
+    site = Site("code", others=1, every=60)
+    site.world.advance(40_000)
+    site.runner.kill()
+    site.world.advance(1_000)
+    site.start("restart")
+    site.advance_past_the_lease(10)
+    assert site.run.runner != "restart"

@@ -188,3 +188,38 @@ def test_backlog_on_a_shard_that_is_down_does_not_slow_the_jobs_of_another():
         world.store.put_job(f"mail:{number}", "send", At(from_ms(world.store_ms)))
     world.advance(1_500)
     assert (len(started(first)), started(second)) == (1 + 30, [])
+
+
+def test_data_loss_on_the_shard_of_the_entry_table_does_not_cost_another_shard_its_slot():
+    class NewEpoch(Delivery):
+        def execute(self, store, request):
+            response = super().execute(store, request)
+            return dataclasses.replace(response, epoch=f"{SLOT_MS + 500}-0") if request.kind == "claim" else response
+
+    world = World()
+    a = world.instance(without_catch_up(jitter=2), shard="node")
+    world.inject(NewEpoch())
+    world.advance(MINUTE_MS + 2_000)
+    assert a.summary() == [("start", "scheduled"), ("success", None)]
+
+
+def test_stored_jobs_run_although_the_only_job_in_code_of_the_shard_is_malformed():
+    world = World()
+    fail_requests(world, StoreError("malformed", job="bad"), lambda request: request.job == "bad")
+    world.store.put_job("job", "send", At(from_ms(START_MS)))
+    a = world.instance(without_catch_up("bad"), shard="node")
+    a.add_handler()
+    world.advance(2_000)
+    assert [event.job for event in a.events("success")] == ["job"]
+
+
+def test_shard_is_not_down_if_a_write_only_lacks_replicas():
+    world = World()
+    a = world.instance(without_catch_up(), without_catch_up("other"), shard="node")
+    world.advance(1_000)
+    too_few = StoreError("0 instead of 1 replicas", transient=True, unreplicated=True, job="job")
+    world.inject(Delivery(error=too_few, executed=True), "claim", times=1)
+    for name in ("job", "other"):
+        a.run_now(name)
+        world.advance(0)
+    assert a.manual_outcomes == [too_few, "won"]

@@ -1,10 +1,13 @@
 """A store that is slow, but answers, delays work. It is taken neither for an outage nor for a suspension."""
 
+import itertools
+
 import pytest
 
 from leaselib import At
 from leaselib._model.time_limits import SLOW_BATCH_FACTOR
 from leaselib._util.clock import from_ms
+from leaselib.errors import StoreError
 from tests.support.core_scenarios import (
     ERROR_THEN_OK,
     HEARTBEAT_MS,
@@ -12,8 +15,10 @@ from tests.support.core_scenarios import (
     MINUTE_MS,
     TAKEOVER_BOUND_MS,
     fail_requests,
+    locked,
     running_attempt,
     store_events,
+    without_catch_up,
 )
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, spec
 from tests.support.harness.network import DELIVERED, transient_error
@@ -210,3 +215,53 @@ def test_polls_that_are_always_due_do_not_prolong_an_outage(reply_ms, interval_s
     world.advance(2 * HEARTBEAT_MS + round_trips * reply_ms)
     assert store_events(a) == ERROR_THEN_OK
     assert (len(a.events("start")) > starts_before) == (interval_s == 10)
+
+
+def test_search_that_is_refused_beside_answered_requests_is_an_outage():
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(1_000)
+    fail_requests(world, StoreError("permission denied"), lambda request: request.kind == "find_jobs")
+    world.advance(5_000)
+    assert store_events(a) == [("store_error", "permanent")]
+
+
+def test_search_that_times_out_alone_is_an_outage():
+    world = World()
+    world.work = lambda instance, attempt: Work(10)
+    for number in range(20):  # In a backlog, the instance also searches between its polls.
+        world.store.put_job(f"job{number}", "send", At(from_ms(START_MS)))
+    a = world.instance(workers=1)
+    a.add_handler()
+    world.delivery = lambda batch: (
+        DELIVERED if any(sent.kind != "find_jobs" for sent in batch.requests) else lost_request()
+    )
+    world.advance(200)
+    assert store_events(a)[:1] == ERROR_THEN_OK[:1]
+
+
+def test_search_that_keeps_timing_out_without_a_claim_does_not_delay_the_next_claim():
+    world = World()
+    a = world.instance(without_catch_up(every=7))
+    a.add_handler()
+    reply_ms = 2_000
+    error = transient_error("timed out")
+    world.inject(Delivery(back_ms=reply_ms, error=error, affects=lambda request: request.kind == "find_jobs"))
+    world.advance(40_000)
+    assert max(at_ms - event.slot_ms for at_ms, event in a.emitted if event.name == "start") < 3 * reply_ms
+
+
+@pytest.mark.parametrize(
+    ("kind", "error"),
+    [(None, None), ("find_jobs", StoreError("malformed", job="other")), ("finish", locked())],
+    ids=["no error", "search is refused", "other request times out"],
+)
+def test_every_batch_carries_a_waiting_claim_unless_a_search_has_timed_out(kind, error):
+    world = World()
+    a = world.instance(without_catch_up(every=2, overlap="allow"))
+    a.add_handler()
+    reply_ms = 2_000
+    world.inject(Delivery(back_ms=reply_ms, error=error, affects=lambda request: request.kind == kind))
+    world.advance(20_000)
+    starts_ms = [at_ms for at_ms, event in a.emitted if event.name == "start"]
+    assert {later - earlier for earlier, later in itertools.pairwise(starts_ms)} == {reply_ms}
