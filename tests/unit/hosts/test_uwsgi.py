@@ -126,6 +126,17 @@ def test_fork_calls_our_hook_even_if_the_applications_raises(fake_host, is_decor
     ours.assert_called_once_with()
 
 
+@pytest.mark.usefixtures("importable_decorators")
+def test_fork_calls_decorated_functions_even_if_the_applications_earlier_hook_raises(fake_host):
+    calls = []
+    api = fake_host.load("uwsgi", worker_id=int, post_fork_hook=mock.Mock(side_effect=ConnectionError))
+    uwsgi.after_uwsgi_fork(partial(calls.append, "ours"))
+    import_module("uwsgidecorators").postfork(partial(calls.append, "decorated"))
+    with pytest.raises(ConnectionError):
+        api.post_fork_hook()
+    assert calls == ["decorated", "ours"]
+
+
 @pytest.mark.parametrize(("has_hook", "expected"), [(True, ["theirs", "ours"]), (False, ["ours"])])
 def test_exit_without_teardown_calls_the_applications_hook_and_ours_once(fake_host, has_hook, expected):
     calls = []
