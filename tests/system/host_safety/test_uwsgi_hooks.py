@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.docs import pages
 from tests.support.waiting import until
 from tests.system.host_safety.lifecycle_hosts import UWSGI
 from tests.system.host_safety.uwsgi_site import uwsgi_site
@@ -51,6 +52,24 @@ def app(environ, start_response, respond=app):
     send()
     return respond(environ, start_response)
 """
+SPOOLER_THAT_ENQUEUES = """
+def run_task(task):
+    for thread in threading.enumerate():
+        if thread.name == "leaselib-delayed-start":
+            thread.join()
+    scheduler.enqueue("mail")
+    probe.record("task", is_running=scheduler.running)
+    return uwsgi.SPOOL_OK
+
+uwsgi.spooler = run_task
+uwsgi.post_fork_hook = keep_jobs_out_of_the_spooler
+scheduler = Scheduler(os.environ["STORE"])
+scheduler.handler("mail")(lambda: probe.record("mail"))
+scheduler.start()
+
+def send():
+    uwsgi.spool({b"mail": b"1"})
+"""
 
 
 def run_jobs_in_two_workers(site):
@@ -92,6 +111,14 @@ def test_post_fork_hook_that_raises_is_reported_and_jobs_still_run(tmp_path, mas
 
 
 @RELEASE
+def test_start_in_a_decorated_hook_runs_jobs_although_an_earlier_hook_raises(tmp_path):
+    start_later = "scheduler = Scheduler('memory://')\nimport uwsgidecorators\nuwsgidecorators.postfork(start_ticking)"
+    site = uwsgi_site(tmp_path, FAILING_HOOK, start_later, master=True)
+    workers = run_jobs_in_two_workers(site)
+    assert callers(site, "own hook") == workers
+
+
+@RELEASE
 @pytest.mark.parametrize(
     "parts",
     [
@@ -108,3 +135,15 @@ def test_spooler_and_mule_call_the_applications_functions(tmp_path, parts, recei
     with site.hosted_by(f"{UWSGI} --spooler spool --spooler-frequency 1 --mule"):
         site.request_until(lambda: site.facts("request"), "a request")
         until(lambda: site.facts(received) and site.pids("request") <= site.pids("job"), f"the {received} and a job")
+
+
+@RELEASE
+def test_manuals_hook_leaves_the_spoolers_jobs_to_the_workers(tmp_path):
+    recipe = pages.example("servers.md", "# spooler_hook.py")
+    site = uwsgi_site(tmp_path, recipe, SPOOLER_THAT_ENQUEUES, SEND_IN_REQUEST, master=True)
+    (tmp_path / "spool").mkdir()
+    with site.hosted_by(f"{UWSGI} --spooler spool --spooler-frequency 1"):
+        site.request_until(lambda: site.facts("request"), "a request")
+        until(lambda: site.facts("task") and site.facts("mail"), "the task and its mail")
+    assert not any(task["is_running"] for task in site.facts("task"))
+    assert site.pids("mail") == site.pids("request")
