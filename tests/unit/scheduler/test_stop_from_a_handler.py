@@ -94,6 +94,12 @@ def test_caller_gets_the_same_result_again():
         assert app.results == [True, True]
 
 
+def test_caller_may_stop_once_for_each_item_of_a_batch():
+    with stopped_by_handler(then=lambda: [app.scheduler.stop() for _ in range(40)]) as app:
+        app.release.set()
+        assert app.wait("success", "lost").name == "success"
+
+
 def test_later_stop_waits_for_two_callers():
     def handler():
         both_running.wait(WAIT_S)
@@ -135,6 +141,12 @@ def test_wait_for_a_stuck_caller_ends(monkeypatch, caplog, limit):
         assert app.scheduler.stop() is False
 
 
+def test_later_stop_does_not_extend_the_wait_for_a_stuck_caller(monkeypatch):
+    monkeypatch.setattr("leaselib._runtime.engine.LATE_RETURN_MS", 0)
+    with stopped_by_handler(timeout=0.08, settings={"join_ms": 0}) as app:
+        assert has_ended(in_thread(app.scheduler.stop))
+
+
 def test_outcome_that_the_store_does_not_confirm_is_reported(caplog):
     with stopped_by_handler(BlockingStore(Finish), timeout=0.01, settings={"flush_ms": 50, "join_ms": 0}) as app:
         app.release.set()
@@ -151,6 +163,17 @@ def test_stop_of_a_restarted_scheduler_waits_for_the_earlier_caller():
         app.release.set()
         assert has_ended(later_stop)
         assert app.scheduler.store.runs("job")[0].status == "success"
+
+
+def test_scheduler_that_is_restarted_during_the_call_stays_under_control():
+    restarts = []
+    with started() as app:
+        app.scheduler.on("stopped", lambda event: restarts or restarts.append(app.scheduler.start()))
+        app.run(lambda: app.scheduler.stop())
+        wait_until_closed(app)
+        until(lambda: restarts, "the restart")
+        assert app.scheduler.health().started
+        assert app.run(lambda: None, "other") == "won"
 
 
 def test_end_of_the_caller_leaves_a_restarted_scheduler_running(monkeypatch):
