@@ -8,6 +8,7 @@ import pytest
 
 from leaselib._process import role
 from tests.support.fake_hosts import call_through, class_of
+from tests.support.runtime import WAIT_S, started
 
 
 @pytest.mark.parametrize(("program", "is_child"), [("backup.py", True), ("gunicorn", False)])
@@ -53,3 +54,11 @@ def test_daemon_thread_belongs_to_a_running_handler_unless_a_server_created_it(t
     thread = thread_class(target=lambda: answers.append(role.is_called_by_handler()), daemon=True)
     call_through(stack, lambda: (thread.start(), thread.join()))
     assert answers == [is_handlers]
+
+
+def test_server_that_forks_from_the_main_thread_is_not_mistaken_for_a_running_handler():
+    with started() as app:
+        is_running = threading.Event()
+        app.run(lambda ctx: (is_running.set(), ctx.signal.wait(WAIT_S)))
+        assert is_running.wait(WAIT_S)
+        assert not role.is_called_by_handler()

@@ -49,6 +49,44 @@ def test_sigterm_is_left_to_uwsgi(fake_host):
     assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
 
 
+def test_sigterm_handler_of_the_application_is_left_alone(caplog):
+    def own_handler(number, frame):
+        pass
+
+    signal.signal(signal.SIGTERM, own_handler)
+    signals.install_sigterm_handler()
+    assert (signal.getsignal(signal.SIGTERM), caplog.text) == (own_handler, "")
+
+
+@pytest.mark.parametrize(
+    ("version", "forked_from_thread", "is_handled"),
+    [((3, 12), True, True), ((3, 13), False, True), ((3, 13), True, False)],
+)
+def test_sigterm_hands_runs_over_unless_python_would_not_call_the_handler(
+    monkeypatch, version, forked_from_thread, is_handled
+):
+    monkeypatch.setattr(signals, "atexit", mock.Mock())
+    monkeypatch.setattr(signals, "sys", SimpleNamespace(version_info=version))
+    monkeypatch.setattr(signals, "was_forked_from_thread", lambda: forked_from_thread)
+    signals.install_sigterm_handler()
+    assert callable(signal.getsignal(signal.SIGTERM)) is is_handled
+
+
+@pytest.mark.parametrize(
+    ("second", "delay_ms", "ends_wait"),
+    [(signal.SIGINT, 5_000, True), (signal.SIGINT, 10, False), (signal.SIGTERM, 5_000, False)],
+    ids=["Ctrl-C", "forwarded Ctrl-C", "SIGTERM"],
+)
+def test_only_a_second_ctrl_c_ends_the_wait_for_running_jobs(monkeypatch, second, delay_ms, ends_wait):
+    monkeypatch.setattr(signals, "clock", mock.Mock(**{"SYSTEM.boot_ms.side_effect": [0, delay_ms]}))
+    monkeypatch.setattr(signals, "threads", SimpleNamespace(spawn_without_waiting=lambda name, target: target()))
+    wait_ended = threading.Event()
+    with signals.catch_stop_signals(wait_ended.set):
+        for number in (signal.SIGINT, second):
+            signal.getsignal(number)(number, None)
+    assert wait_ended.is_set() is ends_wait
+
+
 def test_second_sigterm_does_not_start_a_second_stop(monkeypatch):
     monkeypatch.setattr(signals, "atexit", mock.Mock())
     monkeypatch.setattr(signals, "threads", mock.Mock())
