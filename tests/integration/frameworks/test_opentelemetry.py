@@ -169,6 +169,26 @@ def test_cancelled_run_is_an_error(exporter, raises):
     assert attempt.attributes["error.type"]
 
 
+@pytest.mark.parametrize("abort", ["unseen cancellation", "stop"])
+def test_handler_that_finishes_despite_an_abort_has_a_successful_span(exporter, abort):
+    scheduler = Scheduler("memory://", around=span)
+
+    def work(ctx):
+        if abort == "stop":
+            scheduler.stop()
+            assert ctx.signal.is_set()
+        else:
+            scheduler.store.cancel("work")
+            simulation.advance(20)
+
+    scheduler.add(work, RARELY)
+    with Simulation(scheduler) as simulation:
+        scheduler.run_now("work")
+        (run,) = simulation.store.runs("work")
+    (attempt,) = exporter.get_finished_spans()
+    assert (run.status, attempt.attributes["leaselib.outcome"], attempt.status.is_ok) == ("success", "success", True)
+
+
 @pytest.mark.parametrize("method", ["__str__", "__getattr__"])
 def test_broken_exception_class_is_not_replaced(exporter, method):
     def work():

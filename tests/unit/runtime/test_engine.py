@@ -1,8 +1,10 @@
 """What the engine does on behalf of the core: events, log records, shard lookups, the overdue scan and stop()."""
 
 import logging
+import re
 import threading
 from datetime import timedelta
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -11,7 +13,7 @@ from leaselib import At, ConfigurationError, Every, MemoryStore, StoreError, __v
 from leaselib._model.requests import GetRun, UpdateJobMetadata
 from leaselib._util.clock import SYSTEM, SystemClock, from_ms
 from tests.support import job_states
-from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
+from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started, thread_names
 from tests.support.waiting import until
 
 DAY_MS = 86_400_000
@@ -136,6 +138,45 @@ def test_overdue_scan_without_a_thread_is_skipped_and_logged(monkeypatch, caplog
     with started() as app, app.engine.lock:
         app.engine.start_overdue_scan()
     assert "Skipped the scan for overdue jobs: can't start new thread" in caplog.text
+
+
+def test_store_that_keeps_failing_the_check_at_the_start_costs_only_one_thread():
+    class UncheckableStore(MemoryStore):
+        _has_start_check = True
+
+        def _check_at_start(self, timeout):
+            raise StoreError("The server is busy.", transient=True)
+
+    with started(UncheckableStore()) as app:
+        for count in (1, 2):
+            app.run(lambda: None, f"job-{count}")
+            app.wait("success", count=count)
+        assert len(thread_names("check")) == 1
+
+
+@pytest.mark.parametrize("max_runtime", [60, None], ids=["hang", "expired lease"])
+def test_alert_shows_a_stack_only_for_a_hang_and_only_that_of_its_own_job(skip_time, max_runtime):
+    def ask_bank():
+        release.wait(WAIT_S)
+
+    def ask_supplier():
+        release.wait(WAIT_S)
+
+    def has_lost(count):
+        skip_time(61_000)
+        return len(app.named("lost")) >= count
+
+    release, texts = threading.Event(), []
+    options = {"max_runtime": max_runtime, "on_store_loss": "continue" if max_runtime else "abort"}
+    with started(lease=60, settings={"max_sleep_ms": 5}, **options) as app:
+        app.scheduler.on_problem(lambda subject, text: texts.append(text))
+        for count, (job, handler) in enumerate([("pay", ask_bank), ("order", ask_supplier)], start=1):
+            app.run(handler, job)
+            app.wait("start", count=count)
+            until(partial(has_lost, count), "the end of the lease")
+        (text,) = until(lambda: [text for text in texts if "job 'order'" in text], "the alert")
+        release.set()
+    assert re.findall(r", in (ask_\w+)", text) == (["ask_supplier"] if max_runtime else [])
 
 
 def test_stop_from_a_handler_does_not_wait_for_that_handler():

@@ -56,6 +56,13 @@ def test_wait_ends_at_the_deadline_although_no_other_thread_can_run(skip_time):
         assert until(lambda: reasons) == ["unreachable"]
 
 
+def test_thread_that_outlives_its_handler_is_told_to_stop():
+    contexts = []
+    assert run_once(lambda ctx: contexts.append(ctx), **LONG_LEASE).name == "success"
+    with pytest.raises(Aborted):
+        contexts[0].check()
+
+
 def test_sleep_lasts_at_least_as_long_as_requested():
     def handler(ctx):
         start_ms = SYSTEM.boot_ms()
@@ -242,6 +249,18 @@ def test_log_tail_works_without_the_last_resort_of_logging(monkeypatch):
         assert app.wait("success", "failed").error is None
         (run,) = app.scheduler.store.runs("job")
     assert [entry.message for entry in run.logs] == ["Charging"]
+
+
+@pytest.mark.parametrize("log_tail", [0, 5])
+@pytest.mark.parametrize(("handlers", "printed"), [([], "Declined\n"), ([logging.NullHandler()], "")])
+def test_log_tail_does_not_change_what_the_application_prints(monkeypatch, caplog, capsys, log_tail, handlers, printed):
+    log = logging.getLogger("shop.payments")
+    caplog.set_level(logging.INFO, log.name)
+    monkeypatch.setattr(log, "handlers", handlers)
+    with monkeypatch.context() as patch:
+        patch.setattr(logging.root, "handlers", [])
+        run_once(lambda: (log.info("Charging"), log.warning("Declined")), log_tail=log_tail)
+    assert capsys.readouterr().err == printed
 
 
 def test_forked_child_cannot_change_the_attempt():

@@ -389,14 +389,13 @@ def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, mon
     monitor.expect("/1/start", "/1")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("path", "recurs", "sources"),
     [
-        ("shared", False, ["handler 'remind'"]),
+        pytest.param("shared", False, ["handler 'remind'"], marks=pytest.mark.release),
         ("{slug}", False, ["handler 'remind'"]),
-        ("shared", True, ["handler 'remind'"]),
-        ("{slug}", True, ["job 'a'", "job 'b'"]),
+        pytest.param("shared", True, ["handler 'remind'"], marks=pytest.mark.release),
+        pytest.param("{slug}", True, ["job 'a'", "job 'b'"], marks=pytest.mark.release),
     ],
 )
 def test_broken_url_of_a_handler_warns_once_unless_its_jobs_have_lasting_checks(monitor, caplog, path, recurs, sources):
