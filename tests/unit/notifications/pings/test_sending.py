@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+import weakref
 from collections import Counter
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -199,6 +200,15 @@ def test_ping_is_given_up_after_three_retries(monitor, scheduler, caplog):
     assert "HTTP status 500" in caplog.text
 
 
+@pytest.mark.parametrize(("status", "requests"), [(408, 2), (425, 2), (404, 1)])
+def test_client_error_is_retried_only_if_it_is_temporary(monitor, status, requests):
+    monitor.responses["/1"] = [status]
+    pings = Pings(RuntimeSettings(**FAST_RETRIES))
+    pings.put("success", "job", PingURLs(success=f"{monitor.url}/1"), 0)
+    pings.close(20000)
+    assert monitor.received == ["/1"] * requests
+
+
 def test_start_and_result_share_a_run_id_across_a_handover(monitor):
     store = MemoryStore()
     with Scheduler(store, catch_up=0) as first:
@@ -290,6 +300,22 @@ def test_jobs_whose_slugs_differ_only_beyond_sentrys_limit_cause_a_warning(monit
     assert caplog.text.count("share the part of their slugs that Sentry keeps") == 1
 
 
+def test_pings_of_one_offs_do_not_keep_their_names_in_memory(monitor):
+    class Name(str):
+        """Unlike a plain string, this can have a weak reference."""
+
+        __slots__ = ("__weakref__",)
+
+    pings, names = Pings(), weakref.WeakSet()
+    for number in range(3):
+        name = Name(f"remind:{number}")
+        names.add(name)
+        pings.put("success", name, ping_urls(f"{monitor.url}/{{slug}}"), 0, handler="remind")
+    del name
+    pings.close(20000)
+    assert (len(monitor.received), list(names)) == (3, [])
+
+
 def test_redirect_is_followed(monitor, scheduler):
     monitor.responses["/1"] = ["/2"]
     run(scheduler, lambda ctx: None, ping={"success": f"{monitor.url}/1"})
@@ -368,6 +394,16 @@ def test_pings_are_sent_after_close(monitor):
         pings.put("success", "job", PingURLs(success=f"{monitor.url}/{number}"), number)
         pings.close(20000)
     monitor.expect("/0", "/1", "/2")
+
+
+def test_ping_after_close_is_tried_only_once(monitor, caplog):
+    monitor.responses["/late"] = [503]
+    pings = Pings(RuntimeSettings(**FAST_RETRIES))
+    for path in ("early", "late"):
+        pings.put("success", "job", PingURLs(success=f"{monitor.url}/{path}"), 0)
+        pings.close(20000)
+    assert monitor.received == ["/early", "/late"]
+    assert "HTTP status 503" in caplog.text
 
 
 def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, monkeypatch):
