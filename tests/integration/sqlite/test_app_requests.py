@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError, Every, StoreError
+from leaselib import At, ConfigurationError, Every, StoreError
 from leaselib._model.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
 from tests.support import stored_runs
 from tests.support.orm import transaction, update_jobs_with_django
@@ -138,3 +138,17 @@ def test_deletion_in_a_transaction_names_the_missing_work(store, connect, caplog
         stored_runs.run(store, "job", status)
     assert store.delete_job("job", connection=connect())
     assert caplog.messages[-1].count("(failed)") == 2
+
+
+def test_malformed_run_of_a_deleted_job_does_not_prevent_reusing_its_name(store, connect):
+    store.put_job("job", "send", Every(0.001))
+    failed_ms = stored_runs.run(store, "job", "failed")
+    stored_runs.run(store, "job", "success")
+    assert store.delete_job("job")
+    connection = connect()
+    connection.execute("UPDATE leaselib_runs SET reason = 'malformed' WHERE slot_ms = ?", (failed_ms,))
+    connection.commit()
+
+    assert store.put_job("job", "remind", At(store.now()), connection=connection)
+    connection.commit()
+    assert [job.handler for job in store.find_jobs()] == ["remind"]
