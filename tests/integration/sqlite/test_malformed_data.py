@@ -5,8 +5,10 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import SQLiteStore, StoreError
-from leaselib._model.requests import GetJobStates, Heartbeat, Purge
+from leaselib import At, Every, SQLiteStore, StoreError
+from leaselib._model.entries import EntryKind
+from leaselib._model.registry import IMPORTED_SCHEDULE_KEY
+from leaselib._model.requests import GetJobStates, Heartbeat, Purge, PutEntry, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.store_registry import ManualClock
 
@@ -187,3 +189,34 @@ def test_malformed_job_row_affects_only_that_job(sample, column, value):
     assert errors
     assert {(error.transient, error.job) for error in errors} <= {(False, "running")}
     sample.assert_other_jobs_work()
+
+
+def add_unreadable_instance_report(sample):
+    sample.store.send_request(PutEntry(EntryKind.INSTANCES, "api-1", "{}"))
+    sample.db.execute("UPDATE leaselib_board SET text = CAST(x'ff' AS TEXT)")
+
+
+@pytest.mark.parametrize(
+    "schedule", [Every(days=1, start=SLOT + timedelta(days=1)), At(SLOT)], ids=["not due", "one-off"]
+)
+def test_unreadable_instance_report_does_not_prevent_an_edit_that_skips_no_slot(sample, schedule):
+    sample.store.put_job("stored", "send", schedule)
+    add_unreadable_instance_report(sample)
+    later = SLOT + timedelta(days=2)
+    assert sample.store.put_job("stored", "send", At(later))
+    assert [job.next_run_time for job in sample.store.find_jobs()] == [later]
+
+
+def test_pause_of_a_job_in_code_records_its_missed_slot_despite_an_unreadable_instance_report(sample):
+    sample.store.send_request(
+        UpdateJobMetadata.of(
+            "in code", {"since": NOW_MS, "due": NOW_MS, IMPORTED_SCHEDULE_KEY: Every(days=1, start=SLOT).describe()}
+        )
+    )
+    add_unreadable_instance_report(sample)
+    sample.clock.advance(3600)
+    sample.store.pause("in code")
+    (status,) = sample.store.status(["in code"])
+    assert status.paused
+    assert status.skipped is not None
+    assert (status.skipped.slot, status.skipped.reason) == (SLOT, "missed")
