@@ -1,9 +1,11 @@
 """Which of a job's queued reruns get a claim."""
 
+import itertools
+
 import pytest
 
 from tests.support.core_scenarios import MINUTE_MS
-from tests.support.harness import Work
+from tests.support.harness import Delivery, Work
 from tests.support.incidents import after_downtime, lost, queue_reruns
 from tests.support.stored_runs import state_of
 
@@ -33,3 +35,16 @@ def test_pause_holds_the_reruns_that_are_waiting_for_a_worker():
     world.work = lambda instance, attempt: Work()
     world.advance(10_000)
     assert lost(world) == []
+
+
+def test_pause_holds_the_reruns_of_a_stored_job_that_claims_one_in_every_round_trip():
+    world, a = after_downtime("stored", 21, overlap="allow")
+    durations_ms = itertools.cycle([5, 15])  # The threads become free at different times.
+    world.work = lambda instance, attempt: Work(next(durations_ms))
+    world.inject(Delivery(back_ms=20))
+    assert queue_reruns(world, "lost") == 20
+    while ("start", "manual") not in a.summary("start"):
+        world.advance(10)
+    world.store.pause("job")
+    world.advance(5_000)
+    assert len(lost(world)) >= 10

@@ -118,6 +118,19 @@ def test_unconfirmed_claim_that_becomes_late_is_released():
     assert a.free_workers == 4
 
 
+def test_claim_that_won_as_a_long_outage_began_does_not_use_up_the_only_attempt():
+    world = World()
+    world.advance(1_000)
+    a = world.instance(without_catch_up(max_attempts=1, max_late=5, lease=6))
+    world.inject(lost_response(100), "claim")
+    world.advance(SLOT_MS + 50 - world.now_ms)
+    world.cut()
+    world.advance(30_000)
+    world.restore()
+    world.advance(10_000)
+    assert a.summary("start", "success", "interrupted") == [("start", "hand-over"), ("success", None)]
+
+
 def test_abandoned_claim_is_not_released_after_its_lease_has_expired():
     world = World()
     world.inject(lost_response(), "claim")

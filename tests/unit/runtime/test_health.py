@@ -6,7 +6,8 @@ import pytest
 
 from leaselib import Every, MemoryStore, StoreError
 from leaselib._core import Timing
-from leaselib._model.requests import GetJobStates, Ping
+from leaselib._model.metadata import RunRequest
+from leaselib._model.requests import FindJobs, GetJobStates, Ping, UpdateJobMetadata
 from leaselib._util.clock import SYSTEM
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
 from tests.support.waiting import until
@@ -57,6 +58,25 @@ def test_store_is_reachable_while_any_shard_is(down, reachable):
         until(lambda: set(failing_jobs) == set(down), "an error for each job")
         until(lambda: app.scheduler.health().store_reachable == reachable)
         assert (app.scheduler.health().store_error is None) == reachable
+
+
+def test_run_request_of_another_program_does_not_hide_the_outage_of_the_only_shard_in_use():
+    class CountsPolls(ShardedStore):
+        polls = 0
+
+        def execute(self, requests, timeout):
+            self.polls += sum(isinstance(one, FindJobs) and one.index_name == "requested" for one in requests)
+            return super().execute(requests, timeout)
+
+    store = CountsPolls()
+    store.send_request(UpdateJobMetadata.of("foreign", {"request:id": RunRequest(SYSTEM.wall_ms() + 60_000).to_json()}))
+    with started(store, settings={"timing": Timing(action_poll_interval_ms=5)}) as app:
+        app.scheduler.add(print, RARELY, name="own")
+        until(lambda: store.polls >= 5, "several polls for run requests")
+        store.errors["own"] = StoreError("no response", transient=True, job="own")
+        with pytest.raises(StoreError):
+            app.scheduler.run_now("own")
+        until(lambda: not app.scheduler.health().store_reachable, "the outage")
 
 
 def test_store_is_unreachable_as_soon_as_one_shard_finds_all_of_it_down():
