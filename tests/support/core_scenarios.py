@@ -43,6 +43,11 @@ def store_events(instance: Instance) -> list[tuple[str, str | None]]:
     return instance.summary("store_error", "store_ok")
 
 
+def started(instance: Instance) -> list[str]:
+    """Return the job of each attempt that the instance has started, in order."""
+    return [event.job for event in instance.events("start")]
+
+
 def without_catch_up(name: str = "job", **options: Any) -> JobSpec:
     return spec(name, **{"catch_up": 0, **options})
 
@@ -61,6 +66,20 @@ def create_finished_run(world: World, slot_ms: int) -> None:
 def finish_run(world: World, slot_ms: int) -> None:
     """Record the success of a run in its runner's place."""
     assert world.store.finish("job", from_ms(slot_ms), world.run(slot_ms).token, "success")
+
+
+def outage_over_a_slot() -> tuple[World, Instance]:
+    """Return a world and an instance, a second after `SLOT_MS`, in an outage that began ten seconds before it.
+
+    The lease of an earlier run lasts another 19 seconds. So once the store is back, the slot waits for its outcome.
+    """
+    world = World()
+    a = world.instance(without_catch_up())
+    world.advance(MINUTE_MS - 10_000)
+    create_dead_run(world)
+    world.cut()
+    world.advance(11_000)
+    return world, a
 
 
 def hourly(name: str = "job") -> JobSpec:

@@ -9,6 +9,7 @@ from tests.support.core_scenarios import (
     END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
+    locked,
     running_attempt,
     set_checkpoint,
     store_events,
@@ -124,8 +125,7 @@ def test_outage_is_not_attributed_to_the_process(failure):
 
 def test_outage_does_not_report_a_handler_as_lost_that_has_already_returned():
     world, a, _ = running_attempt(Work(1_000))
-    locked = StoreError("lock timeout", transient=True, job="job")
-    world.inject(Delivery(error=locked, affects=lambda request: request.kind == "finish"))
+    world.inject(Delivery(error=locked(), affects=lambda request: request.kind == "finish"))
     world.advance(6_000)  # A heartbeat renews the lease while the outcome cannot be stored.
     world.cut()
     world.advance(27_000)

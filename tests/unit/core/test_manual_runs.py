@@ -17,6 +17,7 @@ from tests.support.core_scenarios import (
     create_finished_run,
     fail_requests,
     locked,
+    outage_over_a_slot,
     without_catch_up,
 )
 from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
@@ -216,12 +217,7 @@ def test_manual_run_does_not_take_the_place_of_a_slot_in_the_same_millisecond():
 
 
 def test_manual_run_is_refused_while_a_due_slot_is_deferred_after_an_outage():
-    world = World()
-    a = world.instance(without_catch_up())
-    world.advance(MINUTE_MS - 10_000)
-    create_dead_run(world)  # Its lease is still live after the outage, so the next slot waits for its outcome.
-    world.cut()
-    world.advance(11_000)
+    world, a = outage_over_a_slot()
     world.restore()
     world.advance(2_100)
     a.run_now()

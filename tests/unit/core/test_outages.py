@@ -7,10 +7,9 @@ import pytest
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (
     ERROR_THEN_OK,
-    MINUTE_MS,
     SLOT_MS,
-    create_dead_run,
     hourly,
+    outage_over_a_slot,
     store_events,
     without_catch_up,
 )
@@ -221,7 +220,9 @@ def test_unanswered_poll_delays_a_slot_by_at_most_a_third_of_its_lease():
     world.delivery = time_out
     world.advance(3_000)
     assert store_events(a) == ERROR_THEN_OK
-    assert [event.slot_ms for event in a.events("start")] == [START_MS + 10_000]
+    ((started_ms, start),) = (each for each in a.emitted if each[1].name == "start")
+    assert start.slot_ms == START_MS + 10_000
+    assert started_ms - start.slot_ms <= 1_000
 
 
 def test_jobs_that_wait_for_a_worker_keep_their_order_through_an_outage():
@@ -253,12 +254,7 @@ def test_slots_of_an_outage_are_missed_rather_than_busy_although_no_worker_was_f
 
 
 def test_outage_does_not_end_while_the_claim_that_would_test_a_full_store_is_deferred():
-    world = World()
-    a = world.instance(without_catch_up())
-    world.advance(MINUTE_MS - 10_000)
-    create_dead_run(world)  # Its lease is still live after the outage, so the next slot waits for its outcome.
-    world.cut()
-    world.advance(11_000)
+    world, a = outage_over_a_slot()
     world.cut("claim")
     world.advance(15_000)
     assert store_events(a) == ERROR_THEN_OK[:1]

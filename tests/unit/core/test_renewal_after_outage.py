@@ -153,19 +153,25 @@ def test_delayed_claim_lets_the_runner_record_its_finish_first(outage_ms: int, t
     assert b.events("start") == []
 
 
-def test_backup_still_waits_for_the_runner_if_a_short_outage_follows_a_long_one():
+def with_lease_expired_in_an_outage(lease, work_ms):
+    """Return a world, a runner that is still cut off, and a backup that has just reached the store again."""
     world = World()
-    world.work = lambda instance, attempt: Work(40_000)
-    job = spec(every=3_600, lease=5, on_store_loss="continue")
+    world.work = lambda instance, attempt: Work(work_ms)
+    job = spec(every=3_600, lease=lease, on_store_loss="continue")
     a = world.instance(job, name="a", share=1.0)
     world.advance(0)
     b = world.instance(job, name="b", share=0)
     world.advance(5_000)
     world.cut()
-    world.advance(10_000)  # The lease expires.
+    world.advance(lease * 1_000 + 5_000)
     world.cut(of="a")
     while not b.events("store_ok"):
         world.advance(10)
+    return world, a, b
+
+
+def test_backup_still_waits_for_the_runner_if_a_short_outage_follows_a_long_one():
+    world, a, b = with_lease_expired_in_an_outage(lease=5, work_ms=40_000)
     world.cut()  # The store fails again before the runner has renewed.
     world.advance(1_250)
     world.restore()
@@ -176,18 +182,7 @@ def test_backup_still_waits_for_the_runner_if_a_short_outage_follows_a_long_one(
 
 
 def test_backup_waits_for_the_runner_after_a_second_outage_of_several_retries():
-    world = World()
-    world.work = lambda instance, attempt: Work(60_000)
-    job = spec(every=3_600, on_store_loss="continue")
-    a = world.instance(job, name="a", share=1.0)
-    world.advance(0)
-    b = world.instance(job, name="b", share=0)
-    world.advance(5_000)
-    world.cut()
-    world.advance(35_000)  # The lease expires.
-    world.cut(of="a")
-    while not b.events("store_ok"):
-        world.advance(10)
+    world, a, b = with_lease_expired_in_an_outage(lease=30, work_ms=60_000)
     world.cut()  # The store fails again before the runner has renewed.
     world.advance(3_000)
     world.cut(of="a")
@@ -255,7 +250,7 @@ def test_deferred_slot_runs_even_after_max_late(heartbeat: float):
 def end_outage(world, instance):
     """Restore the store, and return just after the instance has reached it."""
     world.restore()
-    while instance.coordinator.main.is_down:
+    while instance.coordinator.main.is_down:  # The `store_ok` event can come later, once a claim gets through.
         world.advance(10)
     world.advance(100)
 
@@ -263,7 +258,7 @@ def end_outage(world, instance):
 def test_slot_whose_claim_won_just_before_an_outage_does_not_wait_for_a_runner():
     world = World()
     a = world.instance(spec(catch_up=0))
-    world.advance(59_999)
+    world.advance(SLOT_MS - 1 - world.now_ms)
     world.inject(lost_response())
     world.advance(2 * HEARTBEAT_MS)
     end_outage(world, a)
@@ -302,7 +297,7 @@ def test_slot_after_an_outage_awaits_the_outcome_only_of_a_live_run_in_its_way(o
     world.advance(20_000)
     if runner_dies:
         a.kill()
-    world.advance(51_000)
+    world.advance(51_000)  # The outage ends a second after the slot of minute 2.
     end_outage(world, b)
     world.advance(HEARTBEAT_MS)
     assert [event.slot_ms for event in b.events("start")] == [SLOT_MS + 60_000]

@@ -11,7 +11,7 @@ from tests.support.stored_runs import state_of
 HOUR_MS = 60 * MINUTE_MS
 
 
-def lost(world):
+def lost_ranges(world):
     """Return the first slot, the last slot and the reason of each range of lost slots."""
     return [(each.first_ms, each.last_ms, each.reason) for each in state_of(world.store, "job").facts.missing_ranges]
 
@@ -35,7 +35,7 @@ def test_overdue_slots_are_listed_although_the_new_schedule_has_not_begun(schedu
     world.advance(2 * MINUTE_MS)
     new = world.instance(spec()._replace(schedule=schedule), name="new")
     world.advance(MINUTE_MS)
-    assert lost(world) == [(SLOT_MS, SLOT_MS + MINUTE_MS, "missed")]
+    assert lost_ranges(world) == [(SLOT_MS, SLOT_MS + MINUTE_MS, "missed")]
     assert [event.slot_ms for event in new.events("success")] == [START_MS + 3 * MINUTE_MS]
 
 
@@ -48,7 +48,7 @@ def test_new_schedule_does_not_list_a_shared_slot_that_ran_before_an_extra_run()
     new = world.instance(hourly(), name="new")
     world.advance(2_000)
     assert [(event.name, event.slot_ms, event.count) for event in new.events()] == [("skip", SLOT_MS, 10)]
-    assert lost(world) == [(SLOT_MS, START_MS + 10 * MINUTE_MS, "missed")]
+    assert lost_ranges(world) == [(SLOT_MS, START_MS + 10 * MINUTE_MS, "missed")]
 
 
 def test_job_that_is_replaced_before_its_registration_runs_no_past_slot_on_any_instance():
@@ -85,7 +85,7 @@ def test_rollback_lists_no_slots_of_a_schedule_whose_instances_have_stopped():
     world.advance(3 * MINUTE_MS)  # The old instance runs minute 5. No instance has the slots of minutes 6 and 7.
     restarted = world.instance(without_catch_up(every=300), name="old again")
     world.advance(2_000)
-    assert (restarted.events(), lost(world)) == ([], [])
+    assert (restarted.events(), lost_ranges(world)) == ([], [])
 
 
 def test_busy_instance_lists_adjacent_slots_as_one_range_although_a_newer_schedule_is_registered():
@@ -97,4 +97,4 @@ def test_busy_instance_lists_adjacent_slots_as_one_range_although_a_newer_schedu
     world.advance(2_000)
     world.instance(hourly("other"), spec(every=120), name="new", workers=1)
     world.advance(90_000)
-    assert lost(world) == [(SLOT_MS, SLOT_MS + MINUTE_MS, "missed")]
+    assert lost_ranges(world) == [(SLOT_MS, SLOT_MS + MINUTE_MS, "missed")]

@@ -12,7 +12,7 @@ from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, hourly, locked, without_catch_up
+from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, hourly, locked, started, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
 
 SHARD_DOWN = Delivery(back_ms=10, error=transient_error("node is down"), shard_error=True)
@@ -21,10 +21,6 @@ SHARD_DOWN = Delivery(back_ms=10, error=transient_error("node is down"), shard_e
 def two_shards(world, first_jobs, second_jobs, workers=4):
     state = InstanceState("a", WorkerCapacity(workers))
     return world.instance(*first_jobs, workers=state, shard="1"), world.instance(*second_jobs, workers=state, shard="2")
-
-
-def started(instance):
-    return [event.job for event in instance.events("start")]
 
 
 def test_each_hung_job_and_handler_is_listed_by_one_shard():

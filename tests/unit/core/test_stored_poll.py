@@ -8,7 +8,7 @@ from leaselib._core.stored_poll import due_scan, unfinished_jobs
 from leaselib._core.stored_poll.rewind import StoredJobRewind
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import LEASE_MS, MINUTE_MS, TAKEOVER_BOUND_MS, hourly, without_catch_up
+from tests.support.core_scenarios import LEASE_MS, MINUTE_MS, TAKEOVER_BOUND_MS, hourly, started, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request
 from tests.support.stored_runs import run
 
@@ -165,10 +165,6 @@ def test_each_suspension_defers_a_takeover_because_the_runner_may_have_been_susp
         assert backup.events("start") == []
     world.advance(TAKEOVER_BOUND_MS)
     assert backup.summary("start") == [("start", "takeover")]
-
-
-def started(instance):
-    return [event.job for event in instance.events("start")]
 
 
 def test_due_time_is_corrected_after_a_step_of_the_clock_although_the_first_read_of_the_job_fails():
