@@ -98,4 +98,4 @@ def test_restart_does_not_go_first_if_the_lease_outlasts_the_next_slot():
     site.world.advance(1_000)
     site.start("restart")
     site.advance_past_the_lease(10)
-    assert site.run.runner != "restart"
+    assert (site.run.attempt, site.run.runner) == (2, "other-0")
