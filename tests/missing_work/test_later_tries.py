@@ -455,12 +455,15 @@ def test_delay_doubles_until_it_reaches_a_day(delay_h, number, wait_h):
 
 
 def test_takeover_that_fails_with_another_error_is_not_said_to_have_used_up_its_tries(site):
+    def reject(ctx):
+        raise ValueError("no such address")
+
     kill_at_the_write(site)
-    site.steps.append(lambda ctx: int("tea"))
+    site.steps.append(reject)
     site.simulation.start()
     site.simulation.advance(minutes=5)
     assert site.runs() == [("failed", 2)]
-    assert site.store.runs(JOB)[0].error == "ValueError: invalid literal for int() with base 10: 'tea'"
+    assert site.store.runs(JOB)[0].error == "ValueError: no such address"
 
 
 def test_try_that_fails_after_its_job_was_purged_only_loses_its_run(site):

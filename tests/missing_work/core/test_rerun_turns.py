@@ -47,4 +47,4 @@ def test_pause_holds_the_reruns_of_a_stored_job_that_claims_one_in_every_round_t
         world.advance(10)
     world.store.pause("job")
     world.advance(5_000)
-    assert len(lost(world)) >= 10
+    assert len(lost(world)) >= 10  # Some of the 20 reruns start before the instance learns of the pause.

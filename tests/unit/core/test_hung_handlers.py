@@ -137,7 +137,7 @@ def test_call_is_listed_as_hung_only_from_the_end_of_its_grace_period_until_it_r
     world, _, _ = running_attempt(Work(10_000), max_runtime=1, lease=6)
     fail_requests(world, locked(), lambda request: request.kind == "finish")
     listed = []
-    for _ in range(3):
+    for _ in range(3):  # The call times out at 1 s, its grace period of one lease ends at 7 s, and it returns at 10 s.
         world.advance(4_000)
         (view,) = overview(world.store, ["job"])
         listed.append(view.hung_calls_on)

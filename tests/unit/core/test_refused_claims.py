@@ -159,6 +159,7 @@ def test_slot_after_an_ordinary_overlap_runs_although_the_job_cannot_be_read():
 
 def test_last_slot_of_a_stored_job_is_reported_if_it_repeats_a_local_time():
     world = World()
+    # `SLOT_MS` is 22:01 in London.
     schedule = Cron("1 22 * * *", "Europe/London", end=from_ms(SLOT_MS + 1_000))
     world.store.put_job("job", "send", schedule)
     # An instance with other time zone data has run the job for that local time a minute earlier.

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._config.options import job_options
 from leaselib.schedules import Every
-from tests.support.core_scenarios import SLOT_MS, create_dead_run, without_catch_up
+from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, create_dead_run, without_catch_up
 from tests.support.harness import START_MS, JobSpec, Work, World, lost_response, spec
 
 
@@ -211,11 +211,11 @@ def test_catch_up_at_the_start_is_delayed_by_jitter(replaces_dead_run):
     if replaces_dead_run:
         create_dead_run(world)
     world.advance(70_000)
+    jitter_end_ms = world.now_ms + 1_000  # The instance draws half of the jitter.
     a = world.instance(spec(jitter=2))
     world.advance(2_000)
-    assert [(at_ms, event.slot_ms) for at_ms, event in a.emitted if event.name == "start"] == [
-        (SLOT_MS + 11_000, SLOT_MS)
-    ]
+    starts = [(at_ms, event.slot_ms) for at_ms, event in a.emitted if event.name == "start"]
+    assert starts == [(jitter_end_ms, SLOT_MS)]
 
 
 def test_slot_after_one_that_the_instance_gave_up_is_delayed_by_jitter():
@@ -227,7 +227,8 @@ def test_slot_after_one_that_the_instance_gave_up_is_delayed_by_jitter():
     world.restore()
     world.advance(53_000)
     assert a.summary("skip") == [("skip", "missed")]
-    assert [at_ms for at_ms, event in a.emitted if event.name == "start"] == [SLOT_MS + 61_000]
+    jitter_end_ms = SLOT_MS + MINUTE_MS + 1_000  # The instance draws half of the jitter.
+    assert [at_ms for at_ms, event in a.emitted if event.name == "start"] == [jitter_end_ms]
 
 
 def test_slot_that_runs_long_after_a_freeze_is_a_catch_up():
