@@ -4,6 +4,7 @@ import functools
 import sqlite3
 from contextlib import closing
 from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
@@ -158,6 +159,19 @@ def test_running_instance_enqueues_in_one_round_trip():
             name = scheduler.enqueue(export, kwargs={"user": 1}, delay="1h")
         assert [type(call.args[0][0]) for call in send.call_args_list if name in str(call)] == [UpdateJobMetadata]
         assert timedelta(minutes=59) < scheduler.view(name).next - store.now() < timedelta(minutes=61)
+
+
+def test_delay_counts_from_the_time_that_a_put_has_read_since_the_store_clock_stepped():
+    store_clock = SimpleNamespace(wall_ms=clock.SYSTEM.wall_ms)
+    store = MemoryStore(clock=store_clock)
+    store.machine_clock = False  # As on a server.
+    with Scheduler(store) as scheduler:
+        until(lambda: scheduler.health().clock_offset is not None, "the instance knows the store's clock")
+        with scheduler._internals.launcher.runtime.lock:  # The instance has yet to notice the step.
+            store_clock.wall_ms = lambda: clock.SYSTEM.wall_ms() + 3_600_000
+            store.put_job("other", "export", At(store.now() + timedelta(days=1)))
+            name = scheduler.enqueue("export", delay="10min")
+        assert timedelta(minutes=9) < scheduler.get_job(name).schedule.when - store.now() < timedelta(minutes=11)
 
 
 def losing_replies(store, count):
