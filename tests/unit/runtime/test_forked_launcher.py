@@ -58,6 +58,7 @@ def test_server_that_forks_during_a_stop_does_not_revive_the_scheduler():
     release = threading.Event()
     with started(stop_timeout=WAIT_S) as app:
         app.run(lambda: release.wait(WAIT_S))
+        app.wait("start")
         stop = threading.Thread(target=app.scheduler.stop)
         stop.start()
         until(lambda: app.engine.stopping)

@@ -41,6 +41,7 @@ def test_thread_that_starts_at_the_second_try_is_no_problem(monkeypatch):
         with app.engine.lock:
             monkeypatch.setattr(threading.Thread, "start", refuse_once)
             app.engine.warn("This needs the thread for events.")
+            assert threading.Thread.start is not refuse_once, "The first try has not been refused."
         app.run(lambda: None)
         app.wait("success")
         health = app.scheduler.health()
@@ -63,6 +64,7 @@ def test_shortage_ends_when_a_thread_becomes_free_although_no_other_can_start(mo
     release = threading.Event()
     with started(settings={"timing": TIMING}) as app:
         app.run(lambda: release.wait(WAIT_S), "busy")
+        app.wait("start")
         refuse_threads(monkeypatch, "worker")
         app.run(fail, lease=600, heartbeat=0.02)
         until(lambda: app.scheduler.health().thread_error)
