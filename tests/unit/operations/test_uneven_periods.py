@@ -126,8 +126,8 @@ def test_change_that_keeps_each_period_is_not_reported(caplog, way, case):
 @pytest.mark.parametrize("new", [Custom(hour=14), Cron(hour=9, end="2030-03-13T11:00Z")], ids=["custom", "ended"])
 def test_change_in_code_is_not_reported_if_the_record_shows_no_next_slot(caplog, new):
     change("replace", AT_10, new, NOON)
-    assert "The last slot was" not in caplog.text
-    assert "Cannot process" not in caplog.text
+    assert [text for text in warnings_in(caplog) if "has no further slots" not in text] == []
+    assert "ERROR" not in [record.levelname for record in caplog.records]
 
 
 @pytest.fixture

@@ -76,12 +76,16 @@ def test_job_that_becomes_a_one_off_for_its_waiting_slot_runs_although_a_rerun_h
 
 
 def test_new_arguments_do_not_change_since_when_a_finished_one_off_has_its_schedule(scripted):
+    def exported_since():
+        _header, job, _end = map(json.loads, export(scripted.store).splitlines())
+        return job["since"]
+
     scripted.put("job", LATER)
     scripted.set_time(1)
     stored_runs.run(scripted.store, "job")
-    scripted.store.put_job("job", "remind", LATER, kwargs={"text": "tea"})
-    _, job, _ = map(json.loads, export(scripted.store).splitlines())
-    assert job["since"] == "2026-03-02T00:00:01Z"
+    since = exported_since()
+    assert scripted.store.put_job("job", "remind", LATER, kwargs={"text": "tea"})
+    assert exported_since() == since
 
 
 def test_put_can_change_only_the_retention(scripted):
@@ -118,7 +122,7 @@ def test_start_that_is_put_off_loses_no_slot_unless_a_second_one_has_come(script
 
 
 @pytest.mark.parametrize(("moved_by_s", "lost"), [(10, []), (11, [START]), (8 * 3_600, [START])])
-def test_due_first_slot_is_listed_as_lost_unless_its_start_moves_by_only_a_moment(scripted, moved_by_s, lost):
+def test_due_first_slot_is_listed_as_lost_unless_its_start_moves_by_at_most_ten_seconds(scripted, moved_by_s, lost):
     scripted.store.put_job("job", "remind", Every(days=1, start=START))
     scripted.set_time(0, 0, moved_by_s)
     scripted.store.put_job("job", "remind", Every(days=1, start=scripted.now))
