@@ -78,11 +78,12 @@ def test_put_is_written_if_the_other_job_no_longer_waits(race, fate):
     assert race.store.get_job("job").next_run_time == race.when + MOMENT
 
 
-@pytest.mark.parametrize("kinds", ["one-off recurring", "recurring one-off", "malformed one-off"])
-def test_put_is_written_unless_both_jobs_are_one_offs(scripted, kinds):
+@pytest.mark.parametrize(
+    ("rival_kind", "own_kind"), [("one-off", "recurring"), ("recurring", "one-off"), ("malformed", "one-off")]
+)
+def test_put_is_written_unless_both_jobs_are_one_offs(scripted, rival_kind, own_kind):
     store = scripted.store
     schedules = {"one-off": At(store.now() + timedelta(minutes=1)), "recurring": Every(hours=1)}
-    rival_kind, own_kind = kinds.split()
 
     def rival(_):
         store.put_job("job", "reindex", schedules.get(rival_kind, Every(hours=2)))

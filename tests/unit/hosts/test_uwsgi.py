@@ -14,7 +14,7 @@ from leaselib._hosts import uwsgi
 from leaselib._hosts.stack import main_stack
 from leaselib._process import fork, registry, role, starting
 from leaselib._process.receipt import StartReceipt
-from tests.support.runtime import RARELY
+from tests.support.runtime import RARELY, WAIT_S
 from tests.support.waiting import until
 
 DECORATORS = """
@@ -171,11 +171,11 @@ def test_scheduler_that_the_applications_hook_starts_is_kept_and_stop_waits_for_
 
     def report(ctx):
         has_begun.set()
-        finished.append(ctx.signal.wait(20))
+        finished.append(ctx.signal.wait(WAIT_S))
 
     def start():
         scheduler.start().run_now("report")
-        assert has_begun.wait(20)
+        assert has_begun.wait(WAIT_S)
 
     scheduler.add(report, RARELY, name="report")
     masterless.post_fork_hook = start
@@ -209,7 +209,7 @@ def test_run_now_at_import_is_carried_out_if_the_applications_hook_also_calls_st
     try:
         scheduler.start().run_now("mail")
         become_worker(masterless)
-        assert has_run.wait(20)
+        assert has_run.wait(WAIT_S)
         assert [receipt.is_signed for receipt in receipts] == [True]  # Otherwise it logs "No jobs run yet".
     finally:
         scheduler.stop()

@@ -33,10 +33,14 @@ def test_edit_gives_up_after_its_timeout(scripted, store, obstacle):
 
 
 def test_resent_put_reports_its_change_although_a_run_was_cancelled_meanwhile(scripted, store):
+    def apply_first_copy_and_cancel(request):
+        store.send_request(request)  # Its response is lost, so the put sees only that of the second copy.
+        store.cancel("job")
+
     store.put_job("job", "remind", Every(hours=1))
     scripted.set_time(1)
     stored_runs.run(store, "job", "running")
-    store.before(UpdateJobMetadata, lambda request: (store.send_request(request), store.cancel("job")))
+    store.before(UpdateJobMetadata, apply_first_copy_and_cancel)
     assert store.put_job("job", "remind", Every(hours=2))
 
 

@@ -95,6 +95,7 @@ def test_caller_gets_the_same_result_again():
 
 
 def test_caller_may_stop_once_for_each_item_of_a_batch():
+    # Forty calls would outlast the test if each took twice as long as the one before.
     with stopped_by_handler(then=lambda: [app.scheduler.stop() for _ in range(40)]) as app:
         app.release.set()
         assert app.wait("success", "lost").name == "success"
@@ -143,6 +144,7 @@ def test_wait_for_a_stuck_caller_ends(monkeypatch, caplog, limit):
 
 def test_later_stop_does_not_extend_the_wait_for_a_stuck_caller(monkeypatch):
     monkeypatch.setattr("leaselib._runtime.engine.LATE_RETURN_MS", 0)
+    # The later stop() begins within the handler's short timeout. Its own timeout is longer than `has_ended` waits.
     with stopped_by_handler(timeout=0.08, settings={"join_ms": 0}) as app:
         assert has_ended(in_thread(app.scheduler.stop))
 
