@@ -10,6 +10,7 @@ from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
+    MINUTE_MS,
     TAKEOVER_BOUND_MS,
     create_dead_run,
     hourly,
@@ -51,6 +52,17 @@ def test_dead_run_is_not_started_after_removal_stop_or_reset(end: str):
     assert len(takeover_times(world)) == (1 if end == "reset" else 0), "only the claim planned at startup is sent"
 
 
+def test_instance_that_had_no_job_for_a_while_still_takes_over():
+    world, a, b = runner_and_backup()
+    b.remove()
+    world.advance(MINUTE_MS)
+    b.add(hourly())
+    world.advance(2 * MINUTE_MS)
+    a.kill()
+    world.advance(TAKEOVER_BOUND_MS)
+    assert b.summary("start") == [("start", "takeover")]
+
+
 def test_finished_run_is_no_longer_watched():
     world, _, b = runner_and_backup(work_ms=60_000)
     assert b.coordinator.backups_held() == 0, "no scan has run yet"
@@ -58,6 +70,24 @@ def test_finished_run_is_no_longer_watched():
     assert (b.coordinator.backups_held(), b.watched) == (1, [START_MS])
     world.advance(20_000 + 2 * HEARTBEAT_MS)
     assert (b.coordinator.backups_held(), b.watched) == (0, [])
+
+
+def test_run_of_a_job_that_the_store_reports_as_idle_no_longer_counts_as_backed_up():
+    world, _, b = runner_and_backup(work_ms=60_000)
+    world.work = lambda instance, attempt: Work(600_000)
+    world.instance(hourly("unrelated"), name="c")
+
+    def respond(request):
+        (found,) = MemoryStore.execute(world.store, [request], 1)
+        if not isinstance(request, ScanExpired):
+            return found
+        return found._replace(idle=tuple(job for job in request.jobs if not world.store.unfinished([job])))
+
+    world.store.execute = lambda requests, timeout: [respond(request) for request in requests]
+    world.advance(40_000)
+    assert b.coordinator.backups_held() == 1
+    world.advance(20_000 + 2 * HEARTBEAT_MS)
+    assert b.coordinator.backups_held() == 0
 
 
 @pytest.mark.parametrize("own", [0, 1, 3])

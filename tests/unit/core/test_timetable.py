@@ -218,6 +218,18 @@ def test_catch_up_at_the_start_is_delayed_by_jitter(replaces_dead_run):
     assert starts == [(jitter_end_ms, SLOT_MS)]
 
 
+def test_jitter_that_begins_late_takes_at_most_half_the_time_until_the_next_slot():
+    world = World()
+    job = without_catch_up(jitter=30, max_late=3_600)
+    a = world.instance(job, share=1.0)
+    world.advance(80_000)
+    a.remove()
+    a.add(job)
+    world.advance(39_000)
+    starts = [(at_ms, event.slot_ms) for at_ms, event in a.emitted if event.name == "start"]
+    assert starts == [(SLOT_MS + 40_000, SLOT_MS)]
+
+
 def test_slot_after_one_that_the_instance_gave_up_is_delayed_by_jitter():
     world = World()
     a = world.instance(without_catch_up(jitter=2, max_late=5))
