@@ -45,6 +45,11 @@ def test_old_failure_is_listed_once_and_only_if_its_work_is_missing(case):
     assert facts.failure_slots == [6 * M, 7 * M]
 
 
+def test_time_of_the_last_loss_is_the_latest_moved_slot_if_no_slot_was_lost_before():
+    facts = facts_after_move(review(failed(M), failed(3 * M), *RECENT), history_size=3)
+    assert facts.lost_at_ms == 3 * M
+
+
 def test_job_without_a_history_moves_every_failure():
     found = review(failed(M))
     assert old_failures.need_moving(found.state, 0)

@@ -84,6 +84,19 @@ def test_lagging_replicas_do_not_hide_the_errors_of_a_bulk_action(store):
     assert bulk(store).dismiss(Selection(names=["bad"])).errors.messages == ["Job 'bad': A run is malformed."]
 
 
+def test_repeated_cancellation_succeeds_only_once_the_replicas_have_caught_up(scripted):
+    def time_out(ping):
+        if ping.write:
+            raise StoreError("No replica has confirmed the write.", transient=True)
+
+    scripted.put("job", LATER)
+    scripted.store.wait_replicas = 1
+    assert scripted.store.cancel("job") == []
+    scripted.store.before(Ping, time_out, times=ALWAYS)
+    with pytest.raises(StoreError, match="No replica"):
+        scripted.store.cancel("job")
+
+
 def test_malformed_job_is_an_error_for_get_job_and_a_warning_for_find_jobs(store, caplog):
     with pytest.raises(StoreError, match="malformed"):
         store.get_job("bad")

@@ -163,6 +163,34 @@ def test_alert_is_not_left_to_the_owner_of_a_job_that_is_unreadable_or_dropped(s
     assert not program.leaves_to_another(alert, scripted.wall_ms())
 
 
+@pytest.mark.parametrize(("absence_s", "subjects"), [(3_599, []), (3_600, ["job failed"])])
+def test_unsent_alert_waits_an_hour_for_the_program_that_has_its_job(scripted, absence_s, subjects):
+    scripted.register("job")
+    stored_runs.run(scripted.store, "job", "failed", slot_ms=scripted.wall_ms(), error="OSError: no answer")
+    owner = Instance(scripted, "job")
+    owner.mail_is_down = True
+    owner.emit("failed", "job")
+    owner.wait(0)
+    scripted.crash("a")
+    scripted.sleep(absence_s)
+    assert successor_of(scripted).subjects == subjects
+
+
+def test_alert_that_another_instance_has_sent_is_not_repeated_during_an_outage(scripted, instance):
+    scripted.register("own")
+    stored_runs.run(scripted.store, "own", "failed", slot_ms=scripted.wall_ms(), error="OSError: no answer")
+    sender = Instance(scripted)
+    sender.fail_to_send("failed")
+    instance.emit("store_error", None, "reset")  # While it sends this alert, it sees the unsent one.
+    instance.wait(0)
+    instance.subjects.clear()
+    instance.alerts.resume()
+    sender.wait(60)
+    scripted.store.fail(ListEntries, outage(), times=ALWAYS)
+    instance.wait(15)
+    assert (sender.subjects, instance.subjects) == (["own failed"], [])
+
+
 def test_transient_error_of_a_stored_job_is_not_watched_because_its_end_may_never_be_reported(instance):
     instance.emit("store_error", "remind:1", "locked", handler="remind")
     assert instance.alerts.due_ms() is None
