@@ -5,6 +5,9 @@ import pytest
 from leaselib._model.fleet import Fleet
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, run_requests_of
 from leaselib._model.missing import reviewing
+from leaselib._model.missing.work import MissingWork
+from leaselib._model.rules.jobs import with_changes
+from leaselib._operations.repair.job_plan import plan_job
 from leaselib._operations.repair.job_repair import JobRepair
 from leaselib._operations.repair.older_flags import select_work
 from leaselib._operations.repair.queueing import MAX_QUEUED_RERUNS, MIN_RETENTION_MS, plan_drop, plan_queue
@@ -56,6 +59,38 @@ def test_older_flag_queues_the_slots_that_need_a_rerun(selected, state, minutes,
     assert (repair.added, repair.left_out(NOW)) == (len(slots_ms), [cause] if cause else [])
     requests = list(run_requests_of(change.changes).values()) if change else []
     assert requests == [(QUEUED_DEADLINE_MS + turn, None, slot_ms) for turn, slot_ms in enumerate(sorted(slots_ms))]
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "queue_length"),
+    [
+        ([], 3),
+        (["failed"], 2),
+        (["success"], 4),
+        (["success", "success", "failed"], 4),
+        (["success", "success", "failed", "failed", "success"], 4),
+    ],
+    ids=str,
+)
+def test_queue_of_a_repair_grows_only_with_successes_in_a_row(outcomes, queue_length):
+    state = job(lost=[lost(minute, minute) for minute in range(1, 21)], **registered())
+    repair = JobRepair(plan_job(reviewing.review(state, []), Fleet([]), 40 * M))
+
+    def poll(state):
+        for _ in range(2):  # The second poll finds the reruns of the first still queued.
+            if change := repair.next_change(MissingWork(state), 40 * M, is_last=False):
+                state = with_changes(state, change.changes)
+                repair.on_stored()
+        return state
+
+    state = poll(state)
+    for number, status in enumerate(outcomes):
+        requests = run_requests_of(state.metadata)
+        slot_ms, key = min((request.rerun_of_ms, key) for key, request in requests.items())
+        still_lost = [entry for entry in state.metadata["lost"] if entry[0] != slot_ms or status == "failed"]
+        state = with_changes(state, {f"request:{key}": None, "lost": still_lost})
+        state = poll(state._replace(newest=run(39 * M + number, status, slot_ms)))
+    assert len(run_requests_of(state.metadata)) == queue_length
 
 
 @pytest.mark.parametrize(

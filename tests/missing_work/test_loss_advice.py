@@ -77,6 +77,18 @@ def test_last_slot_alerts_with_a_remedy_despite_covers_missed(caplog, capsys, ki
     assert not re.search("next success|needs no rerun", alerts[0] + caplog.text + capsys.readouterr().out)
 
 
+def test_lost_slots_at_the_end_of_a_schedule_alert_despite_covers_missed():
+    scheduler, alerts = Scheduler("memory://", covers_missed=True, catch_up=0, max_late=30), []
+    scheduler.on_problem(lambda subject, text: alerts.append((subject, text)))
+    with Simulation(scheduler) as simulation:
+        first = simulation.now + timedelta(minutes=2)
+        scheduler.add(lambda ctx: None, Every(60, start=first, end=first + timedelta(seconds=150)), name="sync")
+        simulation.advance(minutes=1)
+        simulation.freeze(300)
+        simulation.advance(minutes=6)
+    assert any("lost" in subject and "rerun" in text for subject, text in alerts)
+
+
 def test_refused_manual_run_is_not_called_a_lost_slot(caplog):
     scheduler = Scheduler("memory://", max_workers=1)
     scheduler.add(lambda ctx: None, Every(days=1), name="report")

@@ -2,11 +2,12 @@
 
 import pytest
 
-from leaselib import At, Every
+from leaselib import At, Every, StoreError
 from leaselib._config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.missing_work.store_world import store_world
-from tests.support.core_scenarios import MINUTE_MS
+from tests.support import stored_runs
+from tests.support.core_scenarios import MINUTE_MS, fail_requests
 from tests.support.harness import DELIVERED, JobSpec, Work, World, lost_request, lost_response, spec
 from tests.support.store_registry import each_store
 
@@ -81,6 +82,19 @@ def test_slot_that_comes_due_during_the_late_run_is_only_skipped(kind):
     backlog.world.advance(2 * MINUTE_MS)
     assert (backlog.started(), backlog.lost()) == ([0, 5], [1, 2, 3])
     assert backlog.skips() == [(1, "busy", 3), (4, "overlap", 1)]
+
+
+@both_kinds
+def test_refused_slot_is_listed_although_another_run_starts_before_the_job_is_read_again(kind):
+    backlog = Backlog(World(), kind, 10_500)
+    world = backlog.world
+    world.advance(8_999)  # The second slot is about to be refused.
+    fail_requests(world, StoreError("lock timeout", transient=True), lambda request: request.is_load)
+    world.advance(1_000)
+    assert stored_runs.claim(world.store, "job", world.store_ms, reason="manual", sets_due=False).outcome == "won"
+    world.restore()
+    world.advance(5_000)
+    assert 1 in backlog.lost()
 
 
 @both_kinds

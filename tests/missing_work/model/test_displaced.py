@@ -48,6 +48,7 @@ def test_rerun_after_the_last_slot_displaces_nothing():
         (job(run(6 * M)), 5 * M, False),
         (job(run(4 * M + 5, rerun_of=M), skipped=OVERLAP, since=5 * M + 5), None, True),
         (job(run(3 * M + 5, rerun_of=M), skipped=OVERLAP, since=4 * M + 5, lost=[lost(4, 4, "busy")]), None, True),
+        (job(run(3 * M + 5, rerun_of=M), skipped=OVERLAP, since=5 * M, lost=[lost(4, 4, "busy")]), None, True),
     ],
     ids=[
         "on record",
@@ -57,6 +58,7 @@ def test_rerun_after_the_last_slot_displaces_nothing():
         "no skip",
         "last slot of the old schedule",
         "first slot of the new schedule",
+        "slot at the moment of the change",
     ],
 )
 def test_overlap_is_listed_as_lost_if_the_record_or_the_instance_knows_it_was_displaced(state, known_ms, is_lost):

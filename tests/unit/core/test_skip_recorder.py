@@ -7,7 +7,7 @@ from leaselib._core import InstanceState, Timing, WorkerCapacity
 from leaselib._model.missing.texts import NEEDS_NO_RERUN
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, without_catch_up
-from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
 
 
 class WithoutMetadata(Delivery):
@@ -56,6 +56,15 @@ def test_failed_update_is_repeated_later_if_the_error_needs_an_operator(transien
     world.advance(31_000)
     first, second = world.sent("update_metadata", "a")
     assert (second.sent_ms - first.sent_ms, a.summary("skip")) == (delay_ms, [("skip", "missed")])
+
+
+@pytest.mark.parametrize("fault", [lost_request, lost_response])
+def test_missed_slots_are_reported_once_whether_or_not_a_failed_update_was_applied(fault):
+    world = after_downtime()
+    world.inject(fault(), "update_metadata", times=1)
+    a = world.instance(spec())
+    world.advance(30_000)
+    assert a.summary("skip") == [("skip", "missed")]
 
 
 def test_failed_update_does_not_keep_another_job_from_starting():
