@@ -121,6 +121,15 @@ def test_dead_run_is_not_resumed_while_the_newer_slot_waits_out_its_jitter(job):
     assert [slot for slot, _ in job.starts()] == [0, 120]
 
 
+def test_run_whose_lease_ends_at_the_moment_of_the_start_is_replaced_by_the_catch_up(job):
+    job.start_first_run(every=120, jitter=20, overlap="allow")
+    job.end_lease_at(145, "kill")
+    job.advance_to(145)
+    job.start_instance(share=1.0)
+    job.advance(31)
+    assert job.starts() == [(0, "scheduled"), (120, "catch-up")]
+
+
 # A missed slot
 
 

@@ -78,3 +78,11 @@ def test_alert_hides_any_password_to_the_end_of_its_line(quote):
         command = ["mysql", f"--password={quote(password)}"]
         error = f"OSError: {command} failed\nAccess denied"
         assert alert_for("failed", error=error).summary.endswith("--password=***\nAccess denied"), error
+
+
+@pytest.mark.parametrize(("name", "reason"), [("failed", None), ("lost", "timeout")])
+def test_delayed_alert_keeps_its_kind_but_does_not_name_the_exception_of_a_job_that_has_recovered(name, reason):
+    alert = alert_for(name, reason, failure=capture_failure(KeyError()), handler="remind")
+    findings = Findings(affected_jobs=("other",))
+    subject, _ = format_alert(alert, findings, was_delayed=True, may_be_outdated=True)
+    assert subject == ("remind failed" if name == "failed" else alert.subject)
