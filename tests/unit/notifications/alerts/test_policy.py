@@ -9,7 +9,7 @@ from leaselib import At, Event, StoreError
 from leaselib._model.entries import EntryKind
 from leaselib._model.requests import ListEntries, PutEntry
 from leaselib._model.time_limits import REQUEST_TIMEOUT_S
-from leaselib._notifications.alerts.ledger import MAX_JOBS, MAX_SENDING_MS, Alert, Ledger
+from leaselib._notifications.alerts.ledger import MAX_JOBS, MAX_SENDING_MS, QUIET_PERIOD_MS, Alert, Ledger
 from leaselib._notifications.alerts.limits import MAX_TOPICS
 from leaselib._notifications.alerts.owners import Program
 from leaselib._notifications.alerts.policy import OFFER_MS, Alerts
@@ -374,7 +374,7 @@ def test_lost_slots_are_reported_to_every_function(instance):
 
 
 @pytest.mark.parametrize("is_sent", [True, False])
-def test_job_that_fails_again_does_not_exceed_the_limit_of_topics(scripted, instance, is_sent):
+def test_job_that_already_has_an_alert_does_not_join_the_summary_at_the_limit_of_topics(scripted, instance, is_sent):
     for number in range(MAX_TOPICS):
         instance.emit("failed", f"job-{number}")
     if is_sent:
@@ -404,7 +404,7 @@ def test_held_back_alert_about_a_deleted_job_does_not_report_an_earlier_job_agai
         fail_one_off(instance, name)
         instance.wait(1)
     scripted.store.delete_job("remind:deleted")
-    instance.wait(3600)
+    instance.wait(QUIET_PERIOD_MS / 1000)
     assert instance.subjects == ["remind failed"]
 
 
@@ -423,9 +423,9 @@ def test_delayed_alert_names_jobs_that_it_had_no_room_for_only_if_the_rest_are_f
     fail_one_off(instance, "remind:early")
     for number in range(MAX_JOBS - 1):
         instance.emit("failed", f"remind:deleted-{number}", handler="remind")
-    fail_one_off(instance, "remind:late")
+    fail_one_off(instance, "remind:late")  # The alert already names `MAX_JOBS` jobs, so it drops "remind:early".
     instance.wait(0)
-    scripted.start("b", handlers=("thank",))
+    scripted.start("b", handlers=("thank",))  # The alert must not name this handler's failed job.
     fail_one_off(Instance(scripted), "thank:1", "thank")
     if state != "failed":
         scripted.store.delete_job("remind:late")
@@ -472,7 +472,7 @@ def test_alert_names_every_instance_with_a_hung_call_of_its_job(scripted, instan
 @pytest.mark.parametrize(
     ("name", "is_hung", "says_so"), [("interrupted", False, True), ("interrupted", True, False), ("lost", False, False)]
 )
-def test_alert_says_that_nothing_needs_a_rerun_only_in_place_of_advising_one(
+def test_alert_says_that_nothing_needs_a_rerun_only_after_an_interruption_without_a_hung_call(
     scripted, instance, name, is_hung, says_so
 ):
     scripted.register("own")
