@@ -4,7 +4,10 @@ import pytest
 
 from leaselib import Every
 from leaselib._core import InstanceState, Timing, WorkerCapacity
+from leaselib._model.metadata import MAX_MISSING_RANGES
 from leaselib._model.missing.texts import NEEDS_NO_RERUN
+from leaselib._model.requests import UpdateJobMetadata
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
@@ -143,3 +146,16 @@ def test_state_that_arrives_while_skips_are_being_recorded_does_not_record_them_
     a.decide(lambda now_ms: a.coordinator._loader._on_state(outdated, now_ms))
     world.advance(1_000)
     assert (len(world.sent("update_metadata", "a")), a.summary("skip")) == (1, [("skip", "missed")])
+
+
+def test_warning_names_the_slot_that_is_dropped_from_a_full_list():
+    world = after_downtime()
+    slots_ms = [START_MS - 2 * MINUTE_MS * age for age in range(MAX_MISSING_RANGES, 0, -1)]
+    full_list = [[slot_ms, slot_ms, "missed", 1] for slot_ms in slots_ms]
+    world.store.send_request(UpdateJobMetadata.of("job", {"lost": full_list, "lost_at": START_MS}))
+    a = world.instance(spec())
+    world.advance(100)
+    assert full_list[0] not in world.metadata()["lost"]
+    (warning,) = a.warnings
+    assert "these slots were dropped" in warning
+    assert f"{from_ms(slots_ms[0]):%H:%M}" in warning
