@@ -185,6 +185,24 @@ def test_blocked_writes_do_not_accumulate_sessions(server, make_store, app_conne
     assert store.probe().epoch == epoch
 
 
+def test_lock_on_the_namespace_is_not_blamed_on_a_malformed_job(server, store, app_connection):
+    start_run(store)
+    server.sql("UPDATE leaselib.runs SET past = '[5]'")
+    scheduler = Scheduler(store)
+    errors = record_events(scheduler, "store_error")
+    scheduler.add(print, Every(days=36_500), name="job")
+    with scheduler:
+        until(lambda: errors, "the malformed job is reported")
+        app_connection.execute("SELECT FROM leaselib.namespaces FOR UPDATE")
+        with read_only(server):  # After an outage, the instance tests the store by writing to the locked row.
+            with suppress(StoreError):
+                scheduler.run_now("job")
+            until(lambda: not scheduler.health().store_reachable, "the outage is noticed")
+        error = until(lambda: "55P03" in (text := scheduler.health().store_error or "") and text, "a write is blocked")
+        app_connection.rollback()
+    assert "Job 'job'" not in error
+
+
 def test_store_recovers_after_pgbouncer_is_paused_or_restarted(server, make_store):
     with pgbouncer(server) as bouncer:
         store = make_store(bouncer.url())
