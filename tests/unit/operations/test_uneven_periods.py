@@ -89,11 +89,11 @@ def warnings_in(caplog):
 def change(way, old, new, now):
     scheduler = Scheduler(MemoryStore())
     scheduler.handler("report")(report)
-    if way in ("replace", "override"):
-        scheduler.add(report, old)
     with simulate_since_last_slot(scheduler, old, now) as simulation:
         if way in ("put", "edit"):
             scheduler.put_job("report", "report", old)
+        else:  # Outside the simulation, add() would warn if the schedule has ended by the real date.
+            scheduler.add(report, old)
         simulation.advance_to(moment(now))
         if way == "replace":
             scheduler.add(report, new, replace=True)
