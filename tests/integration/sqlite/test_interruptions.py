@@ -1,14 +1,16 @@
 """Faults that strike in the middle of opening the file, of a transaction or of a fork."""
 
+import itertools
 import os
 import sqlite3
+import sys
 import threading
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError, StoreError
+from leaselib import ConfigurationError, Every, SQLiteStore, StoreError
 from leaselib._model.requests import ListJobs, ScanExpired, UpdateJobMetadata
 from leaselib.stores.sqlite import _file, _handle
 from tests.integration.sqlite.sqlite_files import pooled_file
@@ -21,6 +23,41 @@ def refuse_new_jobs(db, resolution, message):
     db.execute(
         f"CREATE TRIGGER refuse BEFORE INSERT ON leaselib_jobs BEGIN SELECT RAISE({resolution}, '{message}'); END"
     )
+
+
+@contextmanager
+def interruption(line_count, function):
+    """Call `function` as a signal would: in this thread, after this many lines of the SQLite store's code.
+
+    Yield a list that receives its result, and stays empty if the block has fewer lines.
+    """
+    lines = itertools.count()
+    results = []
+
+    def trace(frame, event, _argument):
+        if not frame.f_globals.get("__name__", "").startswith(_file.__package__):
+            return None
+        if event == "line" and next(lines) == line_count:
+            results.append(function())
+        return trace
+
+    previous = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        yield results
+    finally:
+        sys.settrace(previous)
+
+
+def test_signal_handler_can_read_at_any_point_of_a_call_that_opens_the_file(store, path):
+    store.put_job("known", "remind", Every(days=1))
+    for line_count in itertools.count():
+        with SQLiteStore(path) as unopened, interruption(line_count, lambda: unopened.get_job("known")) as answers:
+            assert unopened.get_job("known").name == "known"
+        if not answers:
+            break
+        assert answers[0].name == "known"
+    assert line_count > 100
 
 
 @pytest.mark.skipif(os.name != "posix", reason="Windows cannot rename an open file.")
