@@ -49,7 +49,7 @@ def interruption(line_count, function):
         sys.settrace(previous)
 
 
-def test_signal_handler_can_read_at_any_point_of_a_call_that_opens_the_file(store, path):
+def test_signal_handler_can_read_at_each_line_of_a_read_that_opens_an_existing_file(store, path):
     store.put_job("known", "remind", Every(days=1))
     for line_count in itertools.count():
         with SQLiteStore(path) as unopened, interruption(line_count, lambda: unopened.get_job("known")) as answers:
@@ -57,7 +57,7 @@ def test_signal_handler_can_read_at_any_point_of_a_call_that_opens_the_file(stor
         if not answers:
             break
         assert answers[0].name == "known"
-    assert line_count > 100
+    assert line_count > 100  # Otherwise the tracing has missed the store's code.
 
 
 @pytest.mark.skipif(os.name != "posix", reason="Windows cannot rename an open file.")
