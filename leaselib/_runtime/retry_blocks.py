@@ -2,6 +2,8 @@
 
 Each such run is a *try* (see `_model.later_tries`). Like any run, a try has several attempts if it is taken over.
 This module only marks the attempt as wanting another try. The core stores that try after the handler has ended.
+
+For a handler with `retry_on`, the executor puts one such block around the whole call.
 """
 
 from __future__ import annotations
