@@ -73,6 +73,11 @@ class HttpError(Exception):
         self.job = job
 
 
+def plain_text(status: HTTPStatus, text: str) -> Response:
+    """Return a response that contains only the text."""
+    return Response(status, text.encode(), {"Content-Type": "text/plain; charset=utf-8"})
+
+
 def parse_int(text: str) -> int | None:
     """Parse a non-negative integer that is small enough to be a time in milliseconds, or return None."""
     return int(text) if re.fullmatch("[0-9]{1,14}", text) else None
