@@ -40,11 +40,17 @@ class Request:
         self.hostname = re.sub(r":[0-9]+\Z", "", environ.get("HTTP_HOST", "").lower())
 
     def read_form(self) -> dict[str, str]:
-        """Return the submitted fields, or no fields if the body is too large or not a form."""
+        """Return the submitted fields, or no fields if the body is not a form. Raise `HttpError` if it is too large."""
         length = parse_int(str(self.environ.get("CONTENT_LENGTH"))) or 0
         is_form = str(self.environ.get("CONTENT_TYPE")).startswith("application/x-www-form-urlencoded")
-        if not is_form or length > MAX_FORM_BYTES:
+        if not is_form:
             return {}
+        if length > MAX_FORM_BYTES:
+            raise HttpError(
+                HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+                f"The form is too large: it has {length:,} bytes, and the limit is {MAX_FORM_BYTES:,}. Nothing was "
+                "changed. Go back and shorten your input.",
+            )
         flask_request = self.environ.get("werkzeug.request")
         if flask_request is not None:  # A Flask hook may have consumed the body already.
             return dict(flask_request.form.items())
