@@ -49,7 +49,7 @@ def test_examples_pass_their_tests(project):
         project.append(pages.file_name(block), block)
     project.write("shop/test_guides.py", Path(__file__).with_name("django_guides.py").read_text("utf-8"))
     project.run("manage.py", "migrate")  # The table of schedules does not exist.
-    assert "Ran 11 tests" in project.run("manage.py", "test", "shop")
+    assert "Ran 19 tests" in project.run("manage.py", "test", "shop")
 
 
 VIEWS_THAT_READ_THE_STORE = """
