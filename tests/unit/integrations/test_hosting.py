@@ -41,7 +41,9 @@ def test_process_is_empty_only_if_it_may_run_jobs_and_has_no_handler(monkeypatch
 def test_hazards_are_reported_only_where_jobs_run(monkeypatch, caplog, disabled):
     monkeypatch.setenv("LEASELIB_DISABLED", str(disabled))
     scheduler = hosted_scheduler()
-    _hosting.set_advice(scheduler, if_empty="", describe_hazards=lambda: ["The pool is small."])
+    _hosting.set_checks(
+        scheduler, if_empty="", describe_hazards=lambda: ["The pool is small."], find_shared_cache=lambda: None
+    )
     _hosting.check_in_server(scheduler)
     assert ("The pool is small." in caplog.text) is not disabled
 
