@@ -106,6 +106,10 @@ class ProcessGroup:
         )
         return not info.ActiveProcesses
 
+    def names(self) -> list[str]:
+        """Return no names, because a job object does not record them."""
+        return []
+
 
 def _assign_and_resume(pid: int, job: wintypes.HANDLE) -> None:
     rights = PROCESS_TERMINATE | PROCESS_SET_QUOTA | PROCESS_SUSPEND_RESUME

@@ -4,6 +4,7 @@ import math
 import queue
 import socket
 import sys
+from subprocess import TimeoutExpired
 
 import pytest
 
@@ -62,6 +63,22 @@ def test_missing_program_raises():
 
 def test_function_runs_in_another_process():
     assert in_a_run(lambda ctx: ctx.call(math.factorial, 5)) == 120
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("status", "is_awaited"), [(0, True), (1, False)])
+def test_only_a_successful_command_waits_for_its_background_process(tmp_path, caplog, status, is_awaited):
+    work = "import sys, time; time.sleep(4); open(sys.argv[1], 'w').close()"
+    program = f"import subprocess, sys; subprocess.Popen([sys.executable, '-c', {work!r}, sys.argv[1]]); exit({status})"
+    done = in_a_run(lambda ctx: ctx.run([sys.executable, "-c", program, tmp_path / "done"], check=False))
+    assert (done.returncode, (tmp_path / "done").exists()) == (status, is_awaited)
+    assert ("the run lasts until" if is_awaited else "which were killed") in caplog.text
+
+
+@pytest.mark.release
+def test_timeout_ends_a_background_process():
+    program = "import subprocess, sys; subprocess.Popen([sys.executable, '-c', 'import time; time.sleep(600)'])"
+    assert isinstance(in_a_run(lambda ctx: ctx.run([sys.executable, "-c", program], timeout=3)), TimeoutExpired)
 
 
 @pytest.mark.release
