@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from leaselib._subprocesses.output import ERROR_TAIL_BYTES, MAX_LINE_LENGTH, OutputLog, Tail
+from leaselib._util.masking import SEARCHED_LENGTH
 
 
 def logged_messages():
@@ -40,7 +41,7 @@ def test_endless_line_is_logged_as_it_arrives():
     log, messages = logged_messages()
     for count in range(1, 20):
         log.write(b"x" * 4000)
-        assert count * 4000 - sum(map(len, messages)) < MAX_LINE_LENGTH
+        assert count * 4000 - sum(map(len, messages)) <= SEARCHED_LENGTH
     assert max(map(len, messages)) == MAX_LINE_LENGTH
 
 
@@ -50,7 +51,7 @@ def test_control_characters_are_shown_as_text():
     for destination in (log, tail):
         destination.write("a\tb \x1b[2J\x07\x9b\b\u202e\r\nc\n".encode())
     assert messages == tail.text("utf-8").split("\n") == ["a\tb \\x1b[2J\\x07\\x9b\\x08\\u202e", "c"]
-    log.write(b"one\rtwo\n" + b"\0" * MAX_LINE_LENGTH)
+    log.write(b"one\rtwo\n" + b"\0" * MAX_LINE_LENGTH + b"\n")
     tail.write(b"\0" * 1000)
     assert (messages[2], max(map(len, messages))) == ("one\\rtwo", MAX_LINE_LENGTH)
     assert len(tail.text("utf-8")) == len("...") + ERROR_TAIL_BYTES

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from leaselib._notifications.alerts.masking import mask_secrets
+from leaselib._util.masking import mask_secrets
 
 SECRET = "Zq7"
 LOCATIONS = ("db/shop", "db:5432/shop", "db:5432", "[::1]:5432/shop", "app@db:5432/shop", "app:{other}@db:5432/shop")
