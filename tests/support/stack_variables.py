@@ -20,6 +20,17 @@ def shows_in_sentry(value):
     return isinstance(value, tuple | list | set) and any(map(shows_in_sentry, value))
 
 
+def shows_in_elastic_apm(value):
+    """Return whether Elastic APM could show the secret. It sends a string's text, also within built-in containers."""
+    if isinstance(value, str):
+        return SECRET in value
+    if isinstance(value, dict):
+        return any(map(shows_in_elastic_apm, value.values()))
+    if isinstance(value, tuple | list | set):
+        return any(map(shows_in_elastic_apm, value))
+    return shows_in_repr(value)
+
+
 def leaking_variables(shows_secret=shows_in_sentry):
     """Name the variables that show the secret, in leaselib's frames above the caller or in the current traceback."""
     frames = [*traceback.walk_stack(sys._getframe()), *traceback.walk_tb(sys.exc_info()[2])]
