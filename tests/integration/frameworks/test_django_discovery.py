@@ -1,0 +1,56 @@
+"""Which modules of a Django project leaselib imports, and the warning about a job that only the URLs import."""
+
+import pytest
+
+from tests.support.web import Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.system]
+
+SETTINGS = """
+SECRET_KEY = "test"
+ROOT_URLCONF = "urls"
+INSTALLED_APPS = ["leaselib.integrations.django", "shop", "blog"]
+LEASELIB = {"URL": "sqlite:///jobs.db"}
+"""
+JOB = """
+from leaselib.integrations.django import scheduler
+
+@scheduler.every(seconds=1)
+def refresh():
+    pass
+"""
+OTHER_QUEUE = """
+import queue_that_is_not_installed
+
+# @scheduler.every(seconds=1)
+@scheduler.scheduled_job("cron")
+def publish():
+    pass
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    project = Project(tmp_path)
+    project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    project.write("settings.py", SETTINGS)
+    project.write("urls.py", "urlpatterns = []")
+    project.write("shop/__init__.py", "")
+    project.write("blog/__init__.py", "")
+    return project
+
+
+def test_worker_runs_the_job_in_tasks_py_and_leaves_other_queues_alone(project):
+    project.write("shop/tasks.py", JOB)
+    project.write("blog/tasks.py", OTHER_QUEUE)
+    with project.running("django", "leaselib", "worker"):
+        project.wait_for_success("refresh")
+
+
+@pytest.mark.parametrize("module", ["tasks", "cron"])
+def test_job_that_only_the_urls_import_gets_a_warning_whose_advice_works(project, module):
+    project.write(f"shop/{module}.py", JOB)
+    project.write("urls.py", f"import shop.{module}\nurlpatterns = []")
+    assert ("Add `import shop.cron` to the jobs.py" in project.run("django", "check")) == (module == "cron")
+    project.write("shop/jobs.py", f"import shop.{module}")
+    assert "only your URLs" not in project.run("django", "check")
