@@ -5,9 +5,11 @@
 | `editing` | Put and delete jobs. Start here |
 | `put_planning` | Decide how a put or a deletion changes the record, without I/O |
 | `enqueuing` | Put a one-off under a new name, in or after the caller's transaction |
-| `separate_writes` | Write enqueued jobs outside that transaction, with batches and retries |
-| `rollbacks` | Delete the jobs that a Django test has enqueued |
-| `open_transactions` | Warn about a job that can start before Django's transaction commits |
+| `after_commit` | Try a put or a deletion inside Django's transaction, and write it after the commit |
+| `waiting_changes` | Find the changes that wait for that commit, and keep other actions from overtaking them |
+| `separate_writes` | Write jobs outside the caller's transaction, with batches and retries |
+| `rollbacks` | Undo the changes of a Django test |
+| `open_transactions` | Warn about a Django transaction that `enqueue` does not wait for |
 | `deleting` | Write deletions, and name the missing work that goes with them |
 | `job_search` | Read jobs back, and find them |
 | `later_tries` | Keep `retry_later` from running a cancelled one-off again |

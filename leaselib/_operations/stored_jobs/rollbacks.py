@@ -1,54 +1,81 @@
-"""Delete the jobs that a Django `TestCase` has enqueued, once their transaction has been rolled back.
+"""Undo the changes that a Django `TestCase` has made to stored jobs, once their transaction has been rolled back.
 
-A `TestCase` never commits, so its jobs are stored at once. Django has no hook for a rollback, but it then drops the
-`on_commit` callbacks. So each job adds a sentinel callback, and each use of `Scheduler.store` checks if it is gone.
+A `TestCase` never commits, so its changes are written at once. Django has no hook for a rollback, but it then drops the
+`on_commit` callbacks. So each change adds a sentinel callback, and each use of `Scheduler.store` checks if it is gone.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
+from leaselib._hosts.django import transactions
 from leaselib._hosts.django.transactions import commit_callbacks
+from leaselib._model.metadata import MetadataChanges
+from leaselib._model.records import JobState
+from leaselib._operations.storage import Storage, read_state
+from leaselib._operations.stored_jobs.put_planning import plan_delete
+from leaselib._operations.updates import Change, update_job
+from leaselib._util.validation import could_name_job
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, repr=False)
 class _RollbackSentinel:
-    """An `on_commit` callback. `delete_job` returns whether the job existed."""
+    """An `on_commit` callback. `before` is the job as it was before the change."""
 
-    delete_job: Callable[[], bool]
+    alias: str
+    store: Storage
+    before: JobState
+    timeout: float
 
     def __call__(self) -> None:
         """Do nothing. A call is no sign of a commit, because `captureOnCommitCallbacks` calls this without one."""
 
+    def plan_undo(self, state: JobState, now_ms: int) -> Change | None:
+        if not self.before.facts.is_stored:
+            return plan_delete(state, now_ms)
+        current, before = state.metadata, self.before.metadata
+        keys = {*current, *before} - {"local", "ran"}  # Only the store writes these two.
+        changes = {key: before.get(key) for key in keys if current.get(key) != before.get(key)}
+        return Change(cast(MetadataChanges, changes), state.facts.expected("version")) if changes else None
+
 
 class TestCaseRollbacks:
-    """The jobs that one scheduler has enqueued inside a `TestCase`."""
+    """The changes that one scheduler has made inside a `TestCase`."""
 
     def __init__(self) -> None:
         self._sentinels: list[_RollbackSentinel] = []
         self._seen_callbacks: dict[Any, Any] = {}  # Each connection's list of callbacks, when it was last read.
 
-    def on_rollback(self, connection: Any, delete_job: Callable[[], bool]) -> None:
-        """Have `apply` delete a job after the connection's innermost `atomic()`, or an outer one, has rolled back."""
+    def before_change(self, store: Storage, name: str, timeout: float) -> None:
+        """If the caller is in a `TestCase`, have a rollback restore a job to its current state."""
+        atomic = transactions.default_atomic_connection(store._django_database)
+        if atomic is not None and transactions.is_in_test_case(atomic) and could_name_job(name):
+            self.on_rollback(atomic, store, read_state(store, name, 0, timeout), timeout)
+
+    def on_rollback(self, connection: Any, store: Storage, before: JobState, timeout: float) -> None:
+        """Have `apply` restore a job after the connection's innermost `atomic()`, or an outer one, has rolled back."""
         if (callbacks := commit_callbacks(connection)) is not None:
             self._seen_callbacks.setdefault(connection, callbacks)
-            self._sentinels.append(_RollbackSentinel(delete_job))
+            self._sentinels.append(_RollbackSentinel(connection.alias, store, before, timeout))
             connection.on_commit(self._sentinels[-1])
 
     def apply(self) -> None:
-        """Delete the jobs whose sentinels Django has dropped."""
+        """Restore the jobs whose sentinels Django has dropped."""
         # A rollback replaces Django's list object, so there was none if each connection still has the same list.
         if all(commit_callbacks(connection) is seen for connection, seen in self._seen_callbacks.items()):
             return
         self._seen_callbacks = {connection: commit_callbacks(connection) for connection in self._seen_callbacks}
         waiting = {id(callback) for callbacks in self._seen_callbacks.values() for _, callback, *_ in callbacks}
-        for sentinel in list(self._sentinels):
-            if id(sentinel) in waiting:
-                continue
-            has_existed = sentinel.delete_job()
-            # Keep the sentinel until `delete_job` finds the job gone. The Django test store can make the deletion
-            # part of the open transaction, so a later rollback can bring the job back.
-            if not has_existed:
-                self._sentinels.remove(sentinel)
+        oldest_dropped: dict[tuple[Storage, str], _RollbackSentinel] = {}
+        for sentinel in self._sentinels:
+            if id(sentinel) not in waiting:
+                oldest_dropped.setdefault((sentinel.store, sentinel.before.job), sentinel)
+        self._sentinels = [sentinel for sentinel in self._sentinels if id(sentinel) in waiting]
+        for (store, job), sentinel in oldest_dropped.items():
+            has_changed = update_job(store, job, sentinel.plan_undo, timeout=sentinel.timeout)
+            # The Django test store can make this update part of the open transaction, whose rollback would bring the
+            # change back. So restore the job again after that rollback.
+            atomic = transactions.atomic_connection(sentinel.alias)
+            if has_changed and atomic is not None and transactions.is_in_test_case(atomic):
+                self.on_rollback(atomic, store, sentinel.before, sentinel.timeout)

@@ -71,11 +71,22 @@ class EachTestFindsOnlyItsOwnJobs(SimulationChecks, TestCase):
             with self.assertNoLogs("leaselib", "WARNING"):
                 assert scheduler.view(name) is None
 
-    def test_put_job_is_not_reported(self):
-        with self.assertNoLogs("leaselib"), transaction.atomic():
-            plain_scheduler.put_job("now", "other", At("2020-01-01T00:00Z"))
-        plain_scheduler.delete_job("now")
+    def test_named_jobs(self):
+        assert waiting_users() == ["class"]
+        for user in ("first", "edited"):
+            scheduler.put_job("named", "welcome", At("2099-01-01T00:00Z"), kwargs={"user": user})
+        with transaction.atomic():
+            for job in list(scheduler.find_jobs(handler="welcome")):
+                assert scheduler.delete_job(job.name)
+            for name in ("named", "new"):
+                job = {"name": name, "handler": "welcome", "schedule": At("2098-01-01T00:00Z")}
+                scheduler.put_jobs([{**job, "kwargs": {"user": "discarded"}}])
+            assert waiting_users() == ["discarded", "discarded"]
+            transaction.set_rollback(True)
+        assert waiting_users() == ["class", "edited"]
+        assert scheduler.delete_job(next(scheduler.find_jobs(prefix="welcome:")).name)
 
+    test_named_jobs_again = test_named_jobs
     test_view_again = test_view
     test_captured_callbacks_again = test_captured_callbacks
     test_plain_scheduler_again = test_plain_scheduler
