@@ -612,20 +612,10 @@ print("zones:", *(job.schedule.tz for job in scheduler.jobs.values()))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("setting", "zones", "warns"),
-    [
-        ("None", "UTC UTC", True),
-        pytest.param("TIME_ZONE", "America/New_York UTC", False, marks=pytest.mark.release),
-        pytest.param("'UTC'", "UTC UTC", False, marks=pytest.mark.release),
-    ],
-)
-def test_cron_jobs_move_only_with_the_time_zone_setting(project, setting, zones, warns):
-    project.append(SETTINGS_FILE, f"TIME_ZONE = 'America/New_York'\nLEASELIB['TIME_ZONE'] = {setting}")
+def test_cron_jobs_without_a_zone_follow_the_project(project):
+    project.append(SETTINGS_FILE, "TIME_ZONE = 'America/New_York'")
     project.write("shop/jobs.py", CRON_JOBS)
-    output = project.run("manage.py", "check")
-    assert f"zones: {zones}" in output
-    assert ("(America/New_York): implicit." in output) is warns
+    assert "zones: America/New_York UTC" in project.run("manage.py", "check")
 
 
 LISTENER = """
