@@ -322,6 +322,19 @@ def test_redirect_is_followed(monitor, scheduler):
     monitor.expect("/1", "/2")
 
 
+@pytest.mark.parametrize(
+    ("target", "content_type", "is_delivered"),
+    [("/login?next=SECRET", "text/html", False), ("/SECRET/", "text/html", True), ("/moved", "text/plain", True)],
+)
+def test_redirect_to_another_web_page_is_a_failure(monitor, scheduler, caplog, target, content_type, is_delivered):
+    monitor.responses = {"/SECRET": [target], target: [(200, {"Content-Type": content_type})]}
+    run(scheduler, lambda ctx: None, ping={"success": f"{monitor.url}/SECRET"})
+    monitor.expect("/SECRET", target)
+    scheduler.stop()
+    assert ("login page" not in caplog.text) is is_delivered
+    assert "SECRET" not in caplog.text
+
+
 def test_failure_is_logged_once_without_the_url(monitor, scheduler, caplog):
     caplog.set_level(logging.INFO, "leaselib.pings")
     monitor.responses["/SECRET"] = [404, 404]
