@@ -11,6 +11,7 @@ import weakref
 from collections import Counter
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -75,6 +76,9 @@ class Handler(BaseHTTPRequestHandler):
             self.respond(response, {})
         elif response != "close":
             self.respond(302, {"Location": response})
+
+    def do_CONNECT(self):
+        self.respond(407, {})
 
     def respond(self, status, headers, body=b""):
         self.send_response(status)
@@ -333,6 +337,14 @@ def test_redirect_to_another_web_page_is_a_failure(monitor, scheduler, caplog, t
     scheduler.stop()
     assert ("login page" not in caplog.text) is is_delivered
     assert "SECRET" not in caplog.text
+
+
+def test_refusal_by_a_proxy_names_its_status(monitor, monkeypatch):
+    monkeypatch.setenv("no_proxy", "")
+    proxied = build_opener(ProxyHandler({"https": monitor.url}))
+    monkeypatch.setattr("leaselib._notifications.pings.request.opener", lambda: proxied)
+    with pytest.raises(TransientPingError, match=r"the proxy answered with HTTP status 407\. .*no_proxy"):
+        send_ping(f"https://127.0.0.1:{monitor.server_port}/SECRET", 20)
 
 
 def test_failure_is_logged_once_without_the_url(monitor, scheduler, caplog):
