@@ -8,7 +8,10 @@ SECRET = "reset-token-7f3a"
 
 
 def shows_in_repr(value):
-    return SECRET in repr(value)
+    try:
+        return SECRET in repr(value)
+    except AttributeError:  # The object's constructor has failed.
+        return False
 
 
 def shows_in_sentry(value):

@@ -1,5 +1,6 @@
 """Pings, as received by a local HTTP server."""
 
+import gc
 import logging
 import os
 import re
@@ -339,12 +340,41 @@ def test_redirect_to_another_web_page_is_a_failure(monitor, scheduler, caplog, t
     assert "SECRET" not in caplog.text
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Some versions of http.client do not close the refusal.
 def test_refusal_by_a_proxy_names_its_status(monitor, monkeypatch):
     monkeypatch.setenv("no_proxy", "")
     proxied = build_opener(ProxyHandler({"https": monitor.url}))
     monkeypatch.setattr("leaselib._notifications.pings.request.opener", lambda: proxied)
     with pytest.raises(TransientPingError, match=r"the proxy answered with HTTP status 407\. .*no_proxy"):
         send_ping(f"https://127.0.0.1:{monitor.server_port}/SECRET", 20)
+    gc.collect()
+
+
+TRACED_PROGRAM = """
+import sys, sentry_sdk
+from opentelemetry.instrumentation.urllib import URLLibInstrumentor
+from opentelemetry.sdk.trace import TracerProvider, export
+from urllib.request import urlopen
+from leaselib._notifications.pings.request import send_ping
+
+provider = TracerProvider()
+provider.add_span_processor(export.SimpleSpanProcessor(export.ConsoleSpanExporter()))
+URLLibInstrumentor().instrument(tracer_provider=provider)
+sentry_sdk.init(sys.argv[1].replace("//", "//key@") + "/1", before_send=lambda event, _: print(event["breadcrumbs"]))
+send_ping(sys.argv[1] + "/SECRET", 20)
+urlopen(sys.argv[1] + "/ordinary").close()
+sentry_sdk.capture_message("later")
+"""
+
+
+@pytest.mark.release
+@pytest.mark.system
+def test_url_reaches_neither_traces_nor_breadcrumbs(monitor):
+    command = [sys.executable, "-c", TRACED_PROGRAM, monitor.url]
+    recorded = subprocess.check_output(command, cwd=PROJECT_ROOT, text=True)
+    assert monitor.received[:2] == ["/SECRET", "/ordinary"]
+    assert "/ordinary" in recorded
+    assert "SECRET" not in recorded
 
 
 def test_failure_is_logged_once_without_the_url(monitor, scheduler, caplog):
