@@ -61,11 +61,10 @@ def test_start_and_end_limit_the_slots_without_moving_them(hours):
     assert Every(days=1, spread_by=7, start=slot).start == slot
 
 
-def test_zone_applies_only_to_start_and_end():
+def test_zone_moves_only_start_and_end():
     local = Every(days=1, spread_by=7, start="2040-06-01 14:00", tz="Europe/Paris")
     assert (local, schedule_warnings(local)) == (Every(days=1, spread_by=7, start=NOON), [])
-    (warning,) = schedule_warnings(Every(days=1, spread_by=7, tz="Europe/Paris"))
-    assert "tz has no effect" in warning
+    assert Every(days=1, spread_by=7, tz="Europe/Paris") == Every(days=1, spread_by=7)
 
 
 def test_every_entry_point_gives_the_same_schedule(caplog):

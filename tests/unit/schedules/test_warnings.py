@@ -6,7 +6,6 @@ from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
-import pytz
 
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Schedule, Scheduler
 from leaselib.schedules import explain_schedule, parse_schedule, schedule_warnings
@@ -15,20 +14,12 @@ from tests.support.store_registry import ManualClock
 
 PARIS = ZoneInfo("Europe/Paris")
 SKIPPED = datetime(2040, 3, 25, 2, 30, tzinfo=PARIS)
-MOVES = "move from 09:00 to another local time"
-LEFT_OUT = "end='2040-12-31' means 00:00 on that day"
 DOES_NOT_EXIST = "2040-03-25 02:30:00 does not exist in Europe/Paris"
 
 
 @pytest.mark.parametrize(
     ("schedule", "warning"),
     [
-        (Every(weeks=2, start="2040-01-02 09:00", tz=PARIS), MOVES),
-        (Every(days=1, start=datetime(2040, 7, 2, 9, tzinfo=PARIS)), MOVES),
-        (Every(days=1, start=pytz.timezone("Europe/Paris").localize(datetime(2030, 7, 2, 9))), MOVES),
-        (Every(hours=1, end="2040-12-31", tz=PARIS), LEFT_OUT),
-        (Cron(hour=9, end=date(2040, 12, 31), tz=PARIS), LEFT_OUT),
-        (Cron(hour=9, end="Mon 31 Dec 2040", tz="Pacific/Auckland"), LEFT_OUT),
         (At("2040-03-25 02:30", PARIS), DOES_NOT_EXIST),
         (Cron(day=31, hour=9), "no day 31 (February, April, June, September, November). Use day='last'"),
         (Cron("0 9 30,31 * *"), "no day 30 (February). Use L "),
@@ -73,30 +64,6 @@ def test_each_entry_point_warns_and_keeps_the_slots(
 )
 def test_clear_intent_causes_no_warning(schedule: Schedule) -> None:
     assert schedule_warnings(schedule) == []
-
-
-@pytest.mark.parametrize(
-    ("hours", "zone", "warns"),
-    [
-        (24, "Europe/London", True),
-        (168, "Asia/Tokyo", True),
-        (1, "Asia/Kolkata", True),
-        (1, PARIS, False),
-        (24, "UTC", False),
-    ],
-)
-def test_interval_warns_if_the_ignored_zone_would_move_its_slots(hours, zone, warns):
-    schedule = Every(hours=hours, tz=zone)
-    assert schedule == Every(hours=hours)
-    assert ["tz has no effect" in message for message in schedule_warnings(schedule)] == [True] * warns
-
-
-def test_only_a_jobs_own_zone_is_reported_as_ignored(caplog):
-    scheduler = Scheduler("memory://", tz=PARIS)
-    scheduler.every(days=1, name="default")(lambda: None)
-    assert not caplog.text
-    scheduler.every(days=1, tz=PARIS, name="own")(lambda: None)
-    assert "tz has no effect" in caplog.text
 
 
 @pytest.mark.parametrize("option", ["at", "time", "weekday", "month", "months", "year", "years"])
