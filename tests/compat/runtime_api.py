@@ -39,7 +39,12 @@ DJANGO_SETTINGS = {
     "START": {"URL": "memory://", "START": False},
     "TIME_ZONE": {"URL": "memory://", "TIME_ZONE": "Europe/Paris"},
 }
-FLASK_SETTINGS = {"LEASELIB_URL": "memory://", "LEASELIB_START": False, "LEASELIB_ALLOW_SHARED_CACHE": True}
+FLASK_SETTINGS = {
+    "LEASELIB_URL": "memory://",
+    "LEASELIB_TEST_URL": "memory://",
+    "LEASELIB_START": False,
+    "LEASELIB_ALLOW_SHARED_CACHE": True,
+}
 
 
 def describe_object(path, value):

@@ -1,0 +1,95 @@
+"""The tests of a Flask application do not reach its real store."""
+
+import sqlite3
+import threading
+from contextlib import closing
+
+import pytest
+from flask import Flask
+
+from leaselib import ConfigurationError, MemoryStore, SQLiteStore
+from leaselib.integrations.flask import Jobs
+from leaselib.testing import Simulation
+from tests.support.web import Project
+
+
+@pytest.fixture(autouse=True)
+def project_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def create_app(**config):
+    app = Flask("shop")
+    app.config.update({"LEASELIB_URL": "sqlite:///real.db", **config})
+    Jobs(app)
+    return app, app.extensions["leaselib"]
+
+
+@pytest.mark.parametrize("is_set_late", [False, True])
+def test_views_threads_and_commands_share_a_store_in_memory(tmp_path, caplog, is_set_late):
+    app, scheduler = create_app(TESTING=not is_set_late)
+    app.testing = True
+    thread = threading.Thread(target=scheduler.enqueue, args=["welcome"])
+    thread.start()
+    thread.join()
+    name = scheduler.enqueue("welcome")
+    assert len(scheduler.store.jobs()) == 2
+    assert name in app.test_cli_runner().invoke(args=["leaselib", "export"]).output
+    assert not (tmp_path / "real.db").exists()
+    assert caplog.text.count("LEASELIB_TEST_URL") == 1
+    assert create_app(TESTING=True)[1].store.jobs() == []
+
+
+def test_simulation_leaves_the_test_store_in_place(tmp_path):
+    _, scheduler = create_app(TESTING=True)
+    sent = []
+    scheduler.handler("welcome")(lambda: sent.append("mail"))
+    with Simulation(scheduler) as simulation:
+        scheduler.enqueue("welcome")
+        simulation.advance(minutes=1)
+    scheduler.enqueue("welcome")
+    assert sent == ["mail"]
+    assert not (tmp_path / "real.db").exists()
+
+
+@pytest.mark.parametrize("setting", ["LEASELIB_URL", "LEASELIB_TEST_URL"])
+@pytest.mark.parametrize("form", [lambda path: f"sqlite:///{path}", lambda path: path, SQLiteStore])
+def test_store_that_a_test_has_chosen_is_kept(tmp_path, caplog, setting, form):
+    _, scheduler = create_app(TESTING=True, **{setting: form(tmp_path / "test.db")})
+    with closing(scheduler.store), SQLiteStore(tmp_path / "test.db") as chosen:
+        assert chosen.get_job(scheduler.enqueue("welcome"))
+    assert caplog.messages == []
+
+
+def test_memory_as_the_test_url_ends_the_warning(caplog):
+    _, scheduler = create_app(TESTING=True, LEASELIB_TEST_URL="memory://")
+    assert isinstance(scheduler.store, MemoryStore)
+    assert caplog.messages == []
+
+
+def test_default_test_store_does_not_pretend_to_join_a_transaction():
+    _, scheduler = create_app(TESTING=True)
+    with closing(sqlite3.connect("real.db")) as connection, pytest.raises(ConfigurationError, match="TEST_URL"):
+        scheduler.enqueue("welcome", connection=connection)
+
+
+STAGING = """
+from flask import Flask
+from leaselib.integrations.flask import Jobs
+
+app = Flask(__name__)
+app.config.update(TESTING=True, LEASELIB_URL="sqlite:///real.db", LEASELIB_TEST_URL="memory://")
+Jobs(app)
+app.extensions["leaselib"].enqueue("welcome")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.system
+@pytest.mark.parametrize(("command", "stored"), [(["staging"], 1), (["unittest", "staging.Tests"], 0)])
+def test_testing_switches_the_store_only_under_a_test_runner(tmp_path, command, stored):
+    project = Project(tmp_path)
+    project.write("staging.py", STAGING + "import unittest\nclass Tests(unittest.TestCase):\n    def test(self): pass")
+    project.run(*command)
+    with SQLiteStore(tmp_path / "real.db") as store:
+        assert len(store.jobs()) == stored
