@@ -20,7 +20,7 @@ from types import SimpleNamespace
 
 from flask import Flask
 
-from leaselib import At, Every, RunContext, overview
+from leaselib import At, Every, RunContext, __version__, overview
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.docs import pages
@@ -31,7 +31,11 @@ HISTORY_SIZE = 20
 MAX_TRIES = 3
 STEPS = 24
 MAX_REPAIR_ROUNDS = 8
-REPAIRS = ["--failed", "--all-failures", "--lost", "--lost --follow", "report", "export"]
+USAGE_ERROR = 2
+if __version__.startswith("0.5"):  # A test plays these days on that release, which has no `--missing`.
+    REPAIRS = ["--failed --detach", "--all-failures --detach", "--lost --detach", "--lost --follow --yes"]
+else:
+    REPAIRS = ["--missing --yes --detach", "--missing --yes", "report --missing --yes", "--missing --yes --error down"]
 
 
 class Application:
@@ -138,6 +142,7 @@ class Day:
     def command(self, *words):
         result = self.app.flask.test_cli_runner().invoke(args=["leaselib", *words], catch_exceptions=False)
         print(f"{self.simulation.now:%H:%M:%S} $", *words, f"\n{result.output}")
+        assert result.exit_code != USAGE_ERROR, result.output
         return " ".join(result.output.split())
 
     def switch_service(self):
@@ -164,12 +169,12 @@ class Day:
         self.command("run", self.random.choice(["report", "export", *given_up]), "--detach")
 
     def early_repair(self):
-        words = self.random.choice([*REPAIRS, *self.app.reminders]).split()
-        self.command("rerun", *words, "--yes" if "--follow" in words else "--detach")
+        single_reruns = [f"{job} --detach" for job in ("report", "export", *self.app.reminders)]
+        self.command("rerun", *self.random.choice([*REPAIRS, *single_reruns]).split())
 
     def follow_advice(self):
-        """Start with the failed jobs, then run each suggested rerun. Return whether the suggestions have ended."""
-        output = self.command("rerun", "--failed")
+        """Queue a repair, then run each suggested rerun. Return whether the suggestions have ended."""
+        output = self.command("rerun", *REPAIRS[0].split())
         for _ in range(MAX_REPAIR_ROUNDS):
             self.simulation.advance(seconds=20)
             output += self.command("status") + self.command("failures")

@@ -21,7 +21,7 @@ def test_interrupted_rerun_completes_or_leaves_its_slot_lost(kind, ending, downt
     world.advance(39_000)
     assert [event for one in others for event in one.events("skip")] == []
     assert lost(world) == [SLOT_MS] * bool(downtime_ms)
-    assert queue_reruns(world, "lost") == bool(downtime_ms)
+    assert queue_reruns(world) == bool(downtime_ms)
     world.advance(20_000)
     assert [run.rerun_of for run in world.store.runs("job", 20) if run.status == "success"].count(from_ms(SLOT_MS)) == 1
     facts = state_of(world.store, "job").facts
@@ -31,10 +31,10 @@ def test_interrupted_rerun_completes_or_leaves_its_slot_lost(kind, ending, downt
 @both_kinds
 def test_slot_stays_lost_while_its_rerun_runs_and_after_it_has_failed(kind):
     world, _ = rerun_of_a_lost_slot(kind, Work(15_000, error="ValueError"))
-    assert (lost(world), queue_reruns(world, "lost")) == ([SLOT_MS], 0)
+    assert (lost(world), queue_reruns(world)) == ([SLOT_MS], 0)
     world.advance(20_000)
     assert (lost(world), state_of(world.store, "job").facts.run_requests) == ([SLOT_MS], {})
-    assert queue_reruns(world, "lost") == 1
+    assert queue_reruns(world) == 1
 
 
 @pytest.mark.slow
@@ -52,7 +52,7 @@ def test_slot_is_unlisted_as_soon_as_its_rerun_has_succeeded(kind):
 def test_cancelling_queued_reruns_leaves_their_slots_lost(kind):
     world, _ = after_downtime(kind, 4)
     before = lost(world)
-    assert queue_reruns(world, "lost") == len(before) == 3
+    assert queue_reruns(world) == len(before) == 3
     world.store.cancel_all()
     world.advance(MINUTE_MS)
     assert lost(world) == before
@@ -66,7 +66,7 @@ def test_failing_reruns_do_not_keep_other_slots_waiting(kind):
     world.work = lambda _, attempt: Work(error="ValueError" if attempt.record.original_ms in broken else None)
     broken = [*failing, SLOT_MS + 51 * MINUTE_MS]  # An ordinary failure in between must not reset the position.
     for _ in range(2):
-        assert queue_reruns(world, "lost") == 40
+        assert queue_reruns(world) == 40
         world.advance(2 * MINUTE_MS)
     assert lost(world) == failing
 
@@ -83,7 +83,7 @@ def test_dismissed_slots_are_not_listed_or_rerun_again(kind):
     a.kill()
     start(world, kind, "b")
     world.advance(2 * MINUTE_MS)
-    assert (lost(world), queue_reruns(world, "lost")) == ([], 0)
+    assert (lost(world), queue_reruns(world)) == ([], 0)
 
 
 def test_deleting_a_job_drops_the_request_of_its_running_rerun():
@@ -100,7 +100,7 @@ def test_number_of_claims_for_queued_reruns_is_bounded(overlap, limit, claims, m
     for name in "wxyz":  # Their catch-up runs occupy all workers.
         a.add(spec(name))
     world.advance(2_000)
-    assert (a.free_workers, queue_reruns(world, "lost")) == (0, 5)
+    assert (a.free_workers, queue_reruns(world)) == (0, 5)
     world.advance(10_000)
     assert len(a.coordinator.jobs["job"].run_requests) == claims
 
@@ -108,6 +108,6 @@ def test_number_of_claims_for_queued_reruns_is_bounded(overlap, limit, claims, m
 def test_reruns_within_one_millisecond_get_their_own_slots():
     world, _ = after_downtime("stored", 6)
     before = len(world.sent("claim"))
-    queue_reruns(world, "lost")
+    queue_reruns(world)
     world.advance(4_000)
     assert (lost(world), len(world.sent("claim")) - before) == ([], 5)

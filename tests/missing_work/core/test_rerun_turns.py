@@ -14,7 +14,7 @@ def with_queued_reruns(count, overlap):
     """Return a world in which the first reruns have started. Each takes 15 seconds."""
     world, _ = after_downtime("code", count + 1, overlap=overlap)
     world.work = lambda instance, attempt: Work(15_000)
-    assert queue_reruns(world, "lost") == count
+    assert queue_reruns(world) == count
     world.advance(5_000)
     return world
 
@@ -42,7 +42,7 @@ def test_pause_holds_the_reruns_of_a_stored_job_that_claims_one_in_every_round_t
     durations_ms = itertools.cycle([5, 15])  # The threads become free at different times.
     world.work = lambda instance, attempt: Work(next(durations_ms))
     world.inject(Delivery(back_ms=20))
-    assert queue_reruns(world, "lost") == 20
+    assert queue_reruns(world) == 20
     while ("start", "manual") not in a.summary("start"):
         world.advance(10)
     world.store.pause("job")

@@ -34,8 +34,7 @@ def assert_is_healthy(job):
 @pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("then", ["nothing", "hand-over", "export"])
-@pytest.mark.parametrize("repair", ["failed", "failures"])
-def test_failed_extra_runs_add_no_work_to_a_failed_slot(kind, then, repair):
+def test_failed_extra_runs_add_no_work_to_a_failed_slot(kind, then):
     job = Incident(kind, 0, broken={0})
     extra_run(job)
     job.duration_ms = 1_000
@@ -48,7 +47,7 @@ def test_failed_extra_runs_add_no_work_to_a_failed_slot(kind, then, repair):
         job.switch_stores()
     assert job.view.failed_slots == (from_ms(slot(0)),)
     job.broken.clear()
-    assert job.queue(repair) == 1
+    assert job.queue() == 1
     assert job.view.last.rerun_of == from_ms(slot(0))
     assert_is_healthy(job)
 
@@ -61,7 +60,7 @@ def test_failed_extra_runs_alone_are_no_missing_work(kind):
     extra_run(job)
     job.rerun()
     job.broken.clear()
-    assert (job.queue("failures"), job.view.failed, job.view.failed_slots) == (0, True, ())
+    assert (job.queue(), job.view.failed, job.view.failed_slots) == (0, True, ())
     job.world.advance(MINUTE_MS)
     assert_is_healthy(job)
 
@@ -71,7 +70,7 @@ def test_failed_extra_run_adds_no_work_to_a_lost_slot():
     job.broken.add(1)
     extra_run(job)
     job.broken.clear()
-    assert [job.queue(state) for state in ("failed", "failures", "lost")] == [0, 0, 1]
+    assert [job.queue(), job.queue()] == [1, 0]
     assert_is_healthy(job)
 
 
@@ -105,7 +104,7 @@ def test_one_extra_run_serves_all_queued_reruns(kind, overlap):
     start(job.world, kind, "b", covers_missed=True, overlap=overlap)
     job.broken.clear()
     job.duration_ms = 5_000
-    assert all(queue_reruns(job.world, state) for state in ("failures", "lost"))
+    assert queue_reruns(job.world)
     job.world.advance(20_000)
     assert [run.rerun_of for run in manual_runs(job)] == [None]
     assert_is_healthy(job)
@@ -157,7 +156,7 @@ def test_extra_run_completes_a_one_off(ending, is_queued):
     job = one_off(ending)
     job.broken.clear()
     if is_queued:
-        assert queue_reruns(job.world, ending) == 1
+        assert queue_reruns(job.world) == 1
     extra_run(job)
     job.world.advance(6_000)
     assert len(manual_runs(job)) == 1
@@ -185,7 +184,7 @@ def test_one_off_that_is_put_again_after_its_success_is_new_work(offset_ms):
     job.broken.add(0)
     job.store.put_job("job", "send", At(from_ms(job.world.now_ms + offset_ms)))
     job.world.advance(4_000)
-    assert job.queue("failures") == 1
+    assert job.queue() == 1
 
 
 def test_one_off_is_not_rerun_beside_its_next_try():
@@ -195,7 +194,7 @@ def test_one_off_is_not_rerun_beside_its_next_try():
     failed_try = extra_run(job)
     job.store.reschedule("job", "in 1h")
     job.world.advance(2_000)
-    assert (job.view.failed, job.view.failed_slots, job.queue("failures")) == (True, (), 0)
+    assert (job.view.failed, job.view.failed_slots, job.queue()) == (True, (), 0)
     for named in (None, first_try.slot, failed_try.slot):
         with pytest.raises(StoreError, match=r"twice.*reschedule"):
             job.store.rerun("job", named)
@@ -229,7 +228,7 @@ def test_dismissed_lost_slot_does_not_come_back_as_a_failure(named):
 def test_dismissed_one_off_is_not_rerun_in_bulk(ending):
     job = one_off(ending)
     assert job.store.dismiss("job", *job.view.failed_slots) == 1
-    assert [queue_reruns(job.world, state) for state in ("lost", "failed", "failures")] == [0, 0, 0]
+    assert queue_reruns(job.world) == 0
     assert not job.view.failed
 
 

@@ -87,7 +87,7 @@ class Trial(World):
             self._keep_away(self._start(name), cause, period)
         self.advance(plan.slots.stop + 5 * plan.slots.step + REPAIR_MS - self.now_ms)
         if lost(self):
-            queue_reruns(self, "lost")
+            queue_reruns(self)
             self.advance(REPAIR_MS)
 
     def _start(self, name):

@@ -4,7 +4,7 @@ The instances are real `Scheduler` objects on virtual threads, so a day runs on 
 
 - `plan` derives the programs and actions from a seed.
 - `program` executes them in a child process, with the calls of `clients`. `world` has the store and writes the journal.
-- `evening` ends each day with the bulk repairs. Every third day uses the older flags of `rerun` instead of `--missing`.
+- `evening` ends each day with the bulk repairs. Before 2.0, every third day uses `rerun --failed` and `--lost`.
 - `census` logs the list of missing work as an operator sees it.
 - `day` reads the journal: handler calls, events, clients' calls and what each write did to a job's record.
 - `checks` evaluates the day, together with `ledger` and the other `*_checks` modules.

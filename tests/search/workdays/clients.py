@@ -15,6 +15,7 @@ LATENCY_S = 0.3
 """Clients are slow, so that runs often start between an edit's read and its write."""
 BATCH_LATENCY_S = 0.02
 SHORT_RETENTION_S = 20
+USAGE_ERROR = 2
 
 
 class Clients:
@@ -49,7 +50,20 @@ class Clients:
         return call
 
     def command(self, *arguments, job=None):
-        self._call("command", lambda store: _run_command(store, *arguments), job=job, arguments=arguments)
+        self._call("command", lambda store: self._run_command(store, *arguments), job=job, arguments=arguments)
+
+    def _run_command(self, store, command, *arguments):
+        """Return a command's exit code. A command that is refused tests nothing, so a usage error fails the day."""
+        from leaselib.cli import run_command
+
+        url = "sqlite:///unused.db"
+        try:
+            code = run_command([command, url, *arguments], url, store)
+        except SystemExit as error:
+            code = error.code
+        if code == USAGE_ERROR and not has_partial_repairs():  # The earliest releases lack some of the commands.
+            self._world.log("error", text=f"`{command} {' '.join(arguments)}` ended with a usage error.")
+        return code
 
     def export_and_import(self):
         """Move the jobs once no client is at work. That takes no virtual time."""
@@ -57,7 +71,7 @@ class Clients:
             sleep_ms(500)
         with tempfile.TemporaryDirectory() as folder, self._world.switching_stores() as (old, new):
             file = f"{folder}/jobs.jsonl"
-            codes = [_run_command(old, "export", "--output", file), _run_command(new, "import", file)]
+            codes = [self._run_command(old, "export", "--output", file), self._run_command(new, "import", file)]
         if any(codes):
             self._world.log("error", text=f"The export and the import exited with {codes}.")
 
@@ -175,13 +189,20 @@ class Clients:
         self._call("rerun_latest", lambda store: store.rerun(job, wait=wait), repeats=False, job=job)
 
     def rerun_lost(self, action):
-        self.command("rerun", action.job, "--lost", "--yes", job=action.job)
+        self._repair_part(action, "--lost", "--yes")
 
     def rerun_failed(self, action):
-        self.command("rerun", action.job, "--failed", job=action.job)
+        self._repair_part(action, "--failed")
 
     def rerun_all_failures(self, action):
-        self.command("rerun", action.job, "--all-failures", job=action.job)
+        self._repair_part(action, "--all-failures")
+
+    def _repair_part(self, action, *flags):
+        """Queue a part of a job's missing work if the release under test can, and otherwise all of it."""
+        if has_partial_repairs():
+            self.command("rerun", action.job, *flags, job=action.job)
+        else:
+            self.detached_repair(action)
 
     def repair(self, action, *flags):
         """Repair one job, or all jobs."""
@@ -198,7 +219,7 @@ class Clients:
         arguments = ("rerun", job, "--missing", "--yes")
 
         def repair(store):
-            exit_code = _run_command(store, *arguments)
+            exit_code = self._run_command(store, *arguments)
             world.log("complete_repair", job=job, census_ms=census["at_ms"], exit_code=exit_code)
 
         self._call("command", repair, job=job, arguments=arguments)
@@ -238,7 +259,8 @@ class Clients:
 
     def dismiss_failures(self, action):
         job = action.job
-        self._call("dismiss_failures", lambda store: _run_command(store, "dismiss", job, "--all-failures"), job=job)
+        arguments = ("dismiss", job, "--all-failures")
+        self._call("dismiss_failures", lambda store: self._run_command(store, *arguments), job=job)
 
     def cancel(self, action):
         self._call("cancel", lambda store: store.cancel(action.job), job=action.job)
@@ -266,11 +288,11 @@ class Clients:
         return list(Definition(*first["schedule"]).slots(first["at_ms"], min(records[-1]["due_ms"] - 1, now_ms())))
 
 
-def _run_command(store, command, *arguments):
-    from leaselib.cli import run_command
+def has_partial_repairs():
+    """Return whether the release under test has `rerun --failed` and `--lost`, with which its defects were found."""
+    from leaselib import __version__
 
-    url = "sqlite:///unused.db"
-    return run_command([command, url, *arguments], url, store)
+    return __version__.startswith(("0.", "1."))
 
 
 def _starting_now(definition):

@@ -6,6 +6,7 @@ import threading
 from contextlib import redirect_stdout, suppress
 
 from tests.search.workdays.census import take_census
+from tests.search.workdays.clients import has_partial_repairs
 from tests.search.workdays.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
 from tests.search.workdays.world import MAX_WAIT_MS, now_ms, sleep_ms, to_ms, wait_until
 from tests.support.virtual_stores import REAL_TIMEOUT_S
@@ -29,7 +30,7 @@ def repair_everything(world, clients):
         failed_ms += map(to_ms, getattr(view, "failed_slots", ()))
         world.log("listed", job=view.name, lost_count=sum(slots.count for slots in view.lost), failed_ms=failed_ms)
     of_failures = "--all-failures" if "--all-failures" in flags else "--failed"
-    if "--missing" in flags and world.plan.seed % 3:
+    if not has_partial_repairs() or ("--missing" in flags and world.plan.seed % 3):
         repeated = [("--missing", "--yes", "--detach")]
         _follow(world, clients, "--missing", "--yes")
     else:
