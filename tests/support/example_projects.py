@@ -147,7 +147,7 @@ class FlaskExample(Example):
         )
 
     def run_tests(self):
-        assert "8 passed" in self.run("pytest")
+        assert "9 passed" in self.run("pytest")
 
     def run_in_application(self, code):
         self.write("chore.py", f"from app import *\napp = create_app()\napp.app_context().push()\n{code}")
@@ -184,5 +184,5 @@ class DjangoExample(Example):
         self.run("manage.py", "shell", "-c", "from django.core.cache import cache; assert cache.clear()")
 
     def run_tests(self):
-        assert "Ran 7 tests" in self.run("manage.py", "test")
-        assert "7 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")
+        assert "Ran 8 tests" in self.run("manage.py", "test")
+        assert "8 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")

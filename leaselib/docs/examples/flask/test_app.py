@@ -32,10 +32,18 @@ def test_reminder_is_sent_when_due(client: FlaskClient, in_one_transaction: bool
 def test_database_error_is_retried_without_an_alert(client: FlaskClient) -> None:
     with patch("app.mail") as mail, Simulation(jobs.scheduler, "remind", raise_errors=False) as simulation:
         client.post("/reminders", data={"text": "Tea", "seconds": 60})
-        with patch.object(db.session, "get", side_effect=DisconnectionError):
+        with patch.object(db.session, "scalar", side_effect=DisconnectionError):
             simulation.advance(seconds=100)
         simulation.advance(minutes=2)
     mail.assert_called_once_with("Reminder", "Tea")
+
+
+def test_database_error_after_the_mail_does_not_repeat_it(client: FlaskClient) -> None:
+    with patch("app.mail") as mail, Simulation(jobs.scheduler, "remind") as simulation:
+        client.post("/reminders", data={"text": "Tea", "seconds": 0})
+        with patch.object(db.session, "execute", side_effect=[DisconnectionError, None]) as update:
+            simulation.advance(minutes=5)
+    assert (mail.call_count, update.call_count) == (1, 2)
 
 
 @pytest.mark.usefixtures("client")

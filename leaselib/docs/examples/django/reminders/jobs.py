@@ -5,6 +5,7 @@ from datetime import timedelta
 
 from django.conf import settings
 from django.core.mail import send_mail
+from django.db import transaction
 from django.utils import timezone
 
 from leaselib import RunContext
@@ -41,7 +42,9 @@ def remind(ctx: RunContext, reminder_id: str) -> None:
         if reminder is None:  # It has been sent or deleted.
             return
         mail("Reminder", reminder.text)
-    waiting.update(sent_on=timezone.localdate())
+    for attempt in ctx.retrying(stop=7):  # The mail has gone out, so repeat only this step, for about a minute.
+        with attempt, transaction.atomic():  # A failed transaction discards its broken connection.
+            waiting.update(sent_on=timezone.localdate())
     logging.getLogger(__name__).info("Reminder: %r", reminder.text)
 
 

@@ -29,6 +29,13 @@ class JobTests(TransactionTestCase):
         assert [sent.subject for sent in mail.outbox] == ["Reminder"]
         assert Reminder.objects.get().sent_on
 
+    def test_database_error_after_the_mail_does_not_repeat_it(self) -> None:
+        with Simulation(scheduler, "remind") as simulation:
+            self.client.post("/reminders", {"text": "Tea", "seconds": 0})
+            with patch("django.db.models.QuerySet.update", side_effect=[OperationalError, 1]) as update:
+                simulation.advance(minutes=5)
+        assert (len(mail.outbox), update.call_count) == (1, 2)
+
     def test_only_old_reminders_are_deleted(self) -> None:
         Reminder.objects.create(text="Tea", sent_on=timezone.localdate() - timedelta(days=31))
         Reminder.objects.create(text="Lunch")
