@@ -323,7 +323,7 @@ def test_valid_checkpoint_is_stored_on_flush_or_with_the_next_heartbeat(schedule
 def test_context_argument_is_optional_and_describes_the_attempt(scheduler, recorder):
     contexts = []
     called = threading.Event()
-    scheduler.add(contexts.append, once_in(0.6), name="with-context")
+    scheduler.add(lambda ctx: contexts.append(ctx), once_in(0.6), name="with-context")
     scheduler.add(called.set, once_in(), name="without-context")
     with scheduler:
         event = recorder.wait("success", job="with-context")

@@ -80,16 +80,13 @@ def test_misplaced_or_misspelled_retention_is_explained():
 
 
 @pytest.mark.parametrize("decorator", [atomic, functools.cache, lambda func: atomic(atomic(func))])
-def test_decorator_above_ours_warns_once(site, caplog, decorator):
+def test_function_with_a_decorator_above_ours_is_enqueued_only_by_name(site, decorator):
     jobs, scheduler = site
     outer = decorator(jobs.handler(atomic(mail)))
-    scheduler.enqueue("mail")
-    assert not caplog.messages
-    for _ in range(2):
-        assert scheduler.get_job(scheduler.enqueue(outer)).handler == "mail"
-    [warning] = caplog.messages
-    assert f"{__name__}.mail" in warning
-    assert "@scheduler.handler on top" in warning
+    with pytest.raises(ConfigurationError, match=rf"{__name__}\.mail .* @scheduler.handler on top"):
+        scheduler.enqueue(outer)
+    name = scheduler.enqueue("mail")
+    assert [job.name for job in scheduler.find_jobs()] == [name]
 
 
 def test_decorator_that_the_job_keeps_does_not_warn(site, caplog):

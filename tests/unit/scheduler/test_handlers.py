@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 import threading
+from contextlib import nullcontext
 
 import pytest
 
@@ -57,11 +58,6 @@ def forwarded_by_keyword(ctx):
     assert isinstance(ctx, RunContext)
 
 
-@wrapped_by(lambda func: lambda run: func(run))
-def under_another_name(ctx):
-    assert isinstance(ctx, RunContext)
-
-
 @wrapped_by(lambda func: lambda: func("session"))
 def injected_argument(session):
     assert session == "session"
@@ -79,7 +75,6 @@ def unrelated_context(template, context):
 HANDLERS = [
     forwarded_positionally,
     forwarded_by_keyword,
-    under_another_name,
     injected_argument,
     injected_argument_and_context,
     functools.partial(unrelated_context, "daily.html", context={"shop": 1}),
@@ -87,7 +82,6 @@ HANDLERS = [
     keyword_only,
     optional_second,
     optional_keyword,
-    any_name,
     functools.partial(bound, 3),
     unrelated_default,
     lambda *args, **kwargs: unrelated_default(*args, **kwargs),
@@ -97,33 +91,35 @@ HANDLERS = [
 
 
 @pytest.mark.parametrize("handler", HANDLERS)
-def test_context_is_passed_by_name_or_as_the_only_required_argument(handler):
+def test_context_is_passed_to_the_parameter_that_asks_for_it(handler):
     assert run_once(handler).error is None
 
 
 @pytest.mark.parametrize("is_stored", [False, True])
 @pytest.mark.parametrize(
-    ("func", "kwargs", "warnings"),
+    ("func", "kwargs", "is_refused"),
     [
-        (lambda shop: None, {}, 1),
-        (lambda shop, limit=5: None, {}, 1),
-        (functools.partial(lambda user, shop: None, "hunter2"), {}, 1),
-        (lambda shop: None, {"shop": "paris"}, 0),
-        (lambda shop="paris": None, {}, 0),
-        (lambda ctx, /: None, {}, 0),
-        (lambda _: None, {}, 0),
-        (annotated, {}, 0),
+        (lambda shop: None, {}, True),
+        (lambda shop, limit=5: None, {}, True),
+        (functools.partial(lambda user, shop: None, "hunter2"), {}, True),
+        (wrapped_by(lambda func: lambda *args: func(*args))(lambda shop, ctx=None: None), {}, True),
+        (lambda shop: None, {"shop": "paris"}, False),
+        (lambda shop="paris": None, {}, False),
+        (lambda ctx, /: None, {}, False),
+        (lambda _: None, {}, False),
+        (annotated, {}, False),
     ],
 )
-def test_context_in_place_of_a_forgotten_argument_causes_a_warning(func, kwargs, warnings, is_stored, caplog):
+def test_forgotten_argument_is_refused(func, kwargs, is_refused, is_stored):
     scheduler = Scheduler(MemoryStore())
-    if is_stored:
-        scheduler.handler("sync")(func)
-        scheduler.put_job("sync", "sync", RARELY, kwargs=kwargs)
-    else:
-        scheduler.add(func, RARELY, name="sync", kwargs=kwargs)
-    assert ["parameter 'shop'" in message for message in caplog.messages] == [True] * warnings
-    assert "hunter2" not in caplog.text
+    scheduler.handler("sync")(func)
+    with pytest.raises(ConfigurationError, match="'shop'") if is_refused else nullcontext() as refusal:
+        if is_stored:
+            scheduler.put_job("sync", "sync", RARELY, kwargs=kwargs)
+        else:
+            scheduler.add(func, RARELY, name="sync", kwargs=kwargs)
+    assert len([*scheduler.jobs, *scheduler.find_jobs()]) == (0 if is_refused else 1)
+    assert "hunter2" not in str(refusal)
 
 
 def test_result_of_a_call_is_rejected_with_advice():
