@@ -41,7 +41,7 @@ tests:
         eval_time: 50m
         exp_samples: [{ labels: "{}", value: 0 }]
 
-  - name: a store that one instance cannot read for a minute alerts under both names
+  - name: a store that one instance cannot read for a minute alerts
     interval: 30s
     input_series:
       - series: leaselib_store_up{job="shop", instance="a"}
@@ -49,12 +49,12 @@ tests:
       - series: leaselib_store_up{job="shop", instance="b"}
         values: "1x4 0 1x5 0x19"
     promql_expr_test:
-      - expr: count(ALERTS{alertname=~"LeaselibStore(Unavailable|Away)", alertstate="firing"}) or vector(0)
+      - expr: count(ALERTS{alertname="LeaselibStoreUnavailable", alertstate="firing"}) or vector(0)
         eval_time: 5m
         exp_samples: [{ labels: "{}", value: 0 }]
-      - expr: count(ALERTS{alertname=~"LeaselibStore(Unavailable|Away)", alertstate="firing"}) or vector(0)
+      - expr: count(ALERTS{alertname="LeaselibStoreUnavailable", alertstate="firing"}) or vector(0)
         eval_time: 8m
-        exp_samples: [{ labels: "{}", value: 2 }]
+        exp_samples: [{ labels: "{}", value: 1 }]
 
   - name: a failed run alerts however it becomes visible, and successes and old failures do not
     interval: 30s
@@ -248,3 +248,32 @@ tests:
         expr: count by (job_name) (count_over_time(ALERTS{alertname="LeaselibBacklogGrowing", alertstate="firing"}[210m]) >= 420)
         eval_time: 359m
         exp_samples: *batched
+
+  - name: a healthy staging namespace hides none of production's alerts
+    interval: 30s
+    input_series:
+      - series: leaselib_job_success_due_timestamp_seconds{namespace="production", job="shop", job_name="sync"}
+        values: "60x40"
+      - series: leaselib_job_success_due_timestamp_seconds{namespace="staging", job="shop", job_name="sync"}
+        values: "9000x40"
+      - series: leaselib_instances{namespace="production", job="shop"}
+        values: "0x40"
+      - series: leaselib_instances{namespace="staging", job="shop"}
+        values: "2x40"
+      - series: leaselib_store_up{namespace="production", job="blog"}
+        values: "1x4 stale"
+      - series: leaselib_store_up{namespace="staging", job="blog"}
+        values: "1x40"
+      - series: leaselib_handler_oldest_due_age_seconds{namespace="production", job="shop", job_name="mail"}
+        values: "900x40"
+      - series: leaselib_handler_due_jobs{namespace="production", job="shop", job_name="mail"}
+        values: "20000x40"
+      - series: leaselib_handler_paused{namespace="staging", job="shop", job_name="mail"}
+        values: "1x40"
+    promql_expr_test:
+      - expr: count by (namespace, job, severity) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{namespace="production", job="shop", severity="critical"}', value: 2 }
+          - { labels: '{namespace="production", job="shop", severity="warning"}', value: 1 }
+          - { labels: '{namespace="production", job="blog", severity="critical"}', value: 1 }
