@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram, Metric
 from prometheus_client.registry import Collector
 
 from leaselib import Event, Scheduler
+from leaselib._process import role
 from leaselib._util import clock
 
 JobMetric = TypeVar("JobMetric", Counter, Histogram)
@@ -53,9 +54,12 @@ class EventMetrics(Collector):
         self._prune_at = _MIN_LABELS_TO_PRUNE
 
         registry.register(self)
-        for reason in ("unreachable", "permanent", "malformed", "reset", "locked"):
-            self._store_errors.labels(reason)
-        self._sync_series()
+        # Create the series with the value 0, except in a handler's child process. In multiprocess mode, each child
+        # would leave a file of zeros, which every scrape then reads.
+        if not role.is_handler_child():
+            for reason in ("unreachable", "permanent", "malformed", "reset", "locked"):
+                self._store_errors.labels(reason)
+            self._sync_series()
         scheduler.on("store_error", self._on_store_error)
         for name in ("start", "skip", "lost", "success", "failed", "interrupted"):
             scheduler.on(name, self._on_job_event)

@@ -2,8 +2,10 @@
 
 import contextlib
 import itertools
+import os
 import re
 import subprocess
+import sys
 import threading
 import time
 import urllib.request
@@ -31,11 +33,11 @@ from leaselib._util.clock import to_ms
 from leaselib.integrations import _event_metrics
 from leaselib.integrations.flask import Jobs
 from leaselib.integrations.prometheus import StoreCollector, observe
-from leaselib.testing import Simulation
+from leaselib.testing import FakeContext, Simulation
 from tests.support.instance_info import register_instance
 from tests.support.job_records import START, Records
 from tests.support.ports import free_port
-from tests.support.programs import require_program
+from tests.support.programs import PROJECT_ROOT, require_program
 from tests.support.undecodable import ESCAPED_NAME, NAME
 from tests.support.waiting import until
 from tests.support.web import Project
@@ -495,6 +497,17 @@ def test_every_gunicorn_worker_reports_all_runs_in_multiprocess_mode(tmp_path):
             metrics = scrape_server(port)
             assert metrics["leaselib_runs_total sync success"] > 0
             assert metrics["leaselib_store_up"] == 1
+
+
+@pytest.mark.system
+@pytest.mark.slow
+@pytest.mark.parametrize("is_child", [False, True])
+def test_handlers_child_leaves_no_file_in_multiprocess_mode(tmp_path, is_child):
+    (tmp_path / "metrics").mkdir()
+    run = FakeContext("sync").run if is_child else subprocess.check_call
+    env = {**os.environ, "PROMETHEUS_MULTIPROC_DIR": "metrics", "PYTHONPATH": str(PROJECT_ROOT)}
+    run([sys.executable, "-c", OBSERVED_SCHEDULER], cwd=tmp_path, env=env)
+    assert any((tmp_path / "metrics").iterdir()) is not is_child
 
 
 @pytest.mark.parametrize("function", [observe, Simulation])
