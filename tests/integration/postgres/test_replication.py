@@ -18,6 +18,7 @@ from tests.support.sql_stores import (
     MS,
     background_load,
     current_slot,
+    raises_permanent,
     raises_transient,
     record_events,
     start_run,
@@ -163,13 +164,31 @@ def test_logical_replication_continues_after_the_manuals_steps(make_store, insta
 
         store = make_store(publisher.url())
         if has_stopped:
+            store.create_schema()
             start_run(store, "early")
+        elif filled_table:
+            with raises_permanent("leaselib schema"):
+                start_run(store, "refused")
+            publisher.sql("INSERT INTO orders VALUES (0)")
+            until(lambda: is_replicated("orders"), "the application's table to replicate")
         if filled_table:  # The upgrade from version 8 adds no table, so it needs no steps.
             subscriber.sql(schema_sql())
             follow_manual(f"TRUNCATE leaselib.{filled_table}")
+            publisher.sql(schema_sql())
         start_run(store)
         if filled_table:
             follow_manual("REFRESH PUBLICATION")
         publisher.sql("INSERT INTO orders VALUES (1)")
         tables = ("orders", "leaselib.jobs", "leaselib.runs", "leaselib.job_indexes", "leaselib.schema_version")
         until(lambda: all(map(is_replicated, tables)), "the subscriber to catch up")
+
+
+def test_only_a_publication_that_would_include_the_new_tables_stops_the_first_use(make_store):
+    with postgres_server() as server:
+        if int(server.sql("SHOW server_version_num")[0][0]) < 150000:
+            server.sql("CREATE SCHEMA jobs; CREATE TABLE orders (); CREATE PUBLICATION shop FOR TABLE orders")
+        else:
+            server.sql("CREATE SCHEMA jobs; CREATE PUBLICATION shop FOR TABLES IN SCHEMA jobs")
+            with raises_permanent("Logical replication"):
+                start_run(make_store(server.url(), schema="jobs"))
+        start_run(make_store(server.url()))
