@@ -97,6 +97,8 @@ def test_url_is_parsed(url, mode, addresses, db, credentials, master):
         ("rediss://h?ssl_min_version=1.2", "invalid ssl_min_version. Use 771"),
         ("rediss://h?ssl_include_verify_flags=STRICT", "invalid ssl_include_verify_flags"),
         ("rediss://h?ssl_ca_path=/no/such/folder", "ssl_ca_path to a file that cannot be read"),
+        ("redis://h?db=1&db=2", "parameter db different values"),
+        ("redis://h?db=1&db=1&namespace=a&namespace=b", "parameter namespace different values"),
         ("redis://h?family=0", "unknown parameter: 'family'"),
         ("redis://h?pasword=x", "unknown parameter: 'pasword'.*you mean 'password'"),
         ("rediss://h?ssl_cert_reqs=no", "ssl_cert_reqs. Use none, optional or required"),
