@@ -1,7 +1,7 @@
 """Requests that are executed on the application's own connection."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing, nullcontext
 
 import psycopg
 import pytest
@@ -193,3 +193,67 @@ def test_malformed_job_raises_its_error(server, store, app_connection):
     with pytest.raises(StoreError, match="malformed") as caught:
         store._send_in_transaction(app_connection, ListRuns("job", 1))
     assert caught.value.job == "job"
+
+
+@pytest.fixture
+def locked_job(server, store):
+    """Let another transaction hold the lock of the job that `CREATE` writes."""
+    with closing(psycopg.connect(server.url())) as holder:
+        store._send_in_transaction(holder, CREATE)
+        yield
+
+
+@pytest.mark.usefixtures("locked_job")
+@pytest.mark.parametrize("is_first_statement", [False, True])
+@pytest.mark.parametrize("in_pipeline", [False, True])
+@pytest.mark.parametrize("autocommit", [False, True])
+@pytest.mark.parametrize("timeout", ["lock_timeout", "statement_timeout"])
+def test_transaction_stays_usable_after_a_failed_request(
+    server, store, effects, timeout, autocommit, in_pipeline, is_first_statement
+):
+    with ExitStack() as stack:
+        connection = stack.enter_context(psycopg.connect(server.url(), autocommit=autocommit))
+        store._send_in_transaction(connection, CREATE._replace(job="warm-up"))
+        connection.execute(f"SET {timeout} = '200ms'")
+        connection.commit()
+        stack.enter_context(connection.pipeline() if in_pipeline else nullcontext())
+        stack.enter_context(connection.transaction() if autocommit else nullcontext())
+        if not is_first_statement:
+            connection.execute("INSERT INTO effects VALUES ('order')")
+        with pytest.raises(psycopg.OperationalError, match="timeout"):
+            store._send_in_transaction(connection, CREATE)
+        if is_first_statement:
+            connection.execute("INSERT INTO effects VALUES ('order')")
+        assert store._send_in_transaction(connection, CREATE._replace(job="other"))
+        assert (effects(), list(find_jobs(store, "all"))) == ([], ["warm-up"])
+    assert (effects(), sorted(find_jobs(store, "all"))) == (["order"], ["other", "warm-up"])
+
+
+def test_request_does_not_revive_a_transaction_that_had_failed(store, app_connection):
+    app_connection.execute("SAVEPOINT leaselib_request")
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        app_connection.execute("SELECT 1 / 0")
+    with pytest.raises(psycopg.errors.InFailedSqlTransaction):
+        store._send_in_transaction(app_connection, CREATE)
+    assert app_connection.info.transaction_status == psycopg.pq.TransactionStatus.INERROR
+
+
+def test_request_does_not_split_the_implicit_transaction_of_a_pipeline(server, store, effects):
+    def place_order():
+        with psycopg.connect(server.url(), autocommit=True) as connection, connection.pipeline():
+            connection.execute("INSERT INTO effects VALUES ('order')")
+            assert store._send_in_transaction(connection, CREATE)
+            connection.execute("SELECT 1 / 0")
+
+    with pytest.raises(psycopg.errors.DivisionByZero):
+        place_order()
+    assert (effects(), metadata_of(store)) == ([], {})
+
+
+@pytest.mark.parametrize("conforming", ["on", "off"])
+def test_text_that_looks_like_sql_is_stored_unchanged(store, app_connection, conforming):
+    text = "it's 100% \\'; -- %s $1 $$ {é}"
+    app_connection.execute(f"SET standard_conforming_strings = {conforming}")
+    store.put_job("o'clock %s", "send", Every(60), kwargs={"text": text}, connection=app_connection)
+    app_connection.commit()
+    assert store.get_job("o'clock %s").kwargs == {"text": text}
