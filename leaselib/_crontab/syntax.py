@@ -5,14 +5,14 @@ Messages should quote only short fragments of a line, because a command or a var
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from typing import NamedTuple
 
-from leaselib._util.encodings import detect_encoding
 from leaselib.errors import ConfigurationError
 
-_INVISIBLE = "\ufeff\u200b\u200e\u200f\u2060\x1a"  # The last marks the end of a DOS file.
+_INVISIBLE = "\ufeff\u200b\u200e\u200f\u2060"
 _VARIABLE = re.compile(r"""(?P<quote>["']?)(?P<name>[^\W\d][\w.-]*)(?P=quote)\s*=\s*(?P<value>.*)""")
 _OPTIONS = re.compile(r"#\s*leaselib\s*(?::|\s(?=\w+\s*=))(?P<options>.*)", re.IGNORECASE)
 _DISABLED_JOB = re.compile(r"#[#\s]*(?:@[a-z]+|[\d*][\d*,/-]*(?:\s+[\d*?][\w*,/-]*){2}\s+\S+\s+\S+)\s+\S.*")
@@ -52,7 +52,7 @@ class JobLine(NamedTuple):
 
 def split_lines(data: bytes) -> list[str]:
     """Decode a file, whichever editor saved it. Bytes that are not UTF-8 become lone surrogates."""
-    encoding = detect_encoding(data)
+    encoding = json.detect_encoding(data)
     try:
         text = data.decode(encoding, "surrogateescape")
     except UnicodeError:

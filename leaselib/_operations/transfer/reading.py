@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import json
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -11,21 +12,12 @@ from typing import NamedTuple, cast
 
 from leaselib._operations.transfer.codec import decode_line, encode_line
 from leaselib._operations.transfer.items import End, Header, Item
-from leaselib._util.encodings import detect_encoding
 from leaselib.errors import ConfigurationError
 
 MAX_LINE_LENGTH = 16 * 1024 * 1024
 MAX_REPORTED_LINES = 10
-_PADDING = " \t\r\n\0\x1a\N{NO-BREAK SPACE}\N{ZERO WIDTH NO-BREAK SPACE}"
-"""What editors and `cat` leave around a line, including byte order marks and the end-of-file mark of DOS."""
-_COMMENTS = ("#", "//", "```")
-_COMPRESSED = {
-    b"\x1f\x8b": "gzip",
-    b"PK\x03\x04": "zip",
-    b"\x28\xb5\x2f\xfd": "zstd",
-    b"\xfd7zX": "xz",
-    b"BZh": "bzip2",
-}
+_PADDING = " \t\r\n\N{BYTE ORDER MARK}"
+"""What can surround a line. If files have been joined, each can begin with a byte order mark."""
 
 
 class InvalidExportError(ConfigurationError):
@@ -117,9 +109,7 @@ def _check_text(text: str) -> str:
 
 def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
     """Yield the lines that have content. Invalid UTF-8 becomes surrogates, so that it is reported with its line."""
-    start = source.peek(4)
-    _check_not_compressed(start)
-    text = io.TextIOWrapper(source, detect_encoding(start), errors="surrogateescape")
+    text = io.TextIOWrapper(source, json.detect_encoding(source.peek(4)), errors="surrogateescape")
     number = 0
     try:
         while line := text.readline(MAX_LINE_LENGTH + 1):
@@ -127,8 +117,7 @@ def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
             if len(line) > MAX_LINE_LENGTH:
                 yield number, line  # Stripping it could hide that it is too long.
                 continue
-            content = line.strip(_PADDING)
-            if content and not content.startswith(_COMMENTS):
+            if content := line.strip(_PADDING):
                 yield number, content
     except UnicodeError:
         raise InvalidExportError(
@@ -136,9 +125,3 @@ def _numbered_lines(source: io.BufferedReader) -> Iterator[tuple[int, str]]:
         ) from None
     finally:
         text.detach()
-
-
-def _check_not_compressed(start: bytes) -> None:
-    for magic, name in _COMPRESSED.items():
-        if start.startswith(magic):
-            raise InvalidExportError(f"The file is compressed with {name}. Unpack it first.")

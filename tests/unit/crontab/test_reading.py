@@ -308,7 +308,7 @@ def test_name_does_not_depend_on_other_lines(lines, data):
     st.sampled_from(["\n", "\r\n", "\r", "\r\r\n", "\n\n"]),
     st.sampled_from(["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]),
     st.sampled_from(["", " ", "\t", "\xa0", "\u200b"]),
-    st.sampled_from(["", "\n", "\n\x1a"]),
+    st.sampled_from(["", "\n"]),
 )
 def test_meaning_does_not_depend_on_the_editor(lines, newline, encoding, padding, ending):
     lines = SAMPLE.splitlines() + lines

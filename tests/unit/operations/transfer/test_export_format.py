@@ -45,7 +45,11 @@ scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False,
 values = st.recursive(scalars, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=4)
 schedules = st.sampled_from(["every 5 min", "at 2040-01-01T09:00:00.250Z", "cron '0 6 * * *' Europe/Paris"])
 options = st.sampled_from([{}, {"max_late": 0.5, "overlap": "allow"}, {"max_attempts": 1}])
-definitions = st.builds(StoredDefinition, names, schedules, st.dictionaries(st.text(), values, max_size=2), options)
+kwargs = st.dictionaries(st.text(), values, max_size=2)
+definitions = st.one_of(
+    st.builds(StoredDefinition, names, schedules, kwargs, options, st.just("")),
+    st.builds(StoredDefinition, names, st.just("every 5 min"), kwargs, options, st.just("Asia/Tokyo")),
+)
 pauses = st.builds(Pause, st.none() | times, times, names, texts)
 counts = st.integers(1, 1000)
 later_tries = st.none() | st.builds(LaterTry, times, times, counts, counts)
@@ -134,7 +138,7 @@ def test_damaged_file_is_refused_or_has_its_job(position, removed, inserted, enc
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", " \t\n\n# A comment\n"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", " \t\n\n"])
 def test_file_means_the_same_however_it_is_saved(encoding, ending):
     assert read(FILE.replace("\n", ending).rstrip().encode(encoding)) == read(FILE.encode())
 
@@ -183,7 +187,8 @@ def test_bad_line_is_reported_with_its_number(changes, message):
         (FILE.encode("cp1252"), "Line 2: Invalid character .* UTF-8"),
         (FILE.replace(END, "").encode(), "Line 1: .* cut off"),
         ((FILE.replace(END, "") + FILE).encode(), "Line 1: .* cut off"),
-        (gzip.compress(FILE.encode()), "compressed with gzip"),
+        (gzip.compress(FILE.encode()), "Line 1: Invalid character"),
+        (f"# A comment\n{FILE}".encode(), "Line 1: Invalid JSON"),
         (json.dumps(JOB, indent=2).encode(), "Line 1: .*jq -c"),
         (json.dumps([JOB]).encode(), "Line 1: .*got an array"),
         (b"7", "Line 1: A line must be a JSON object, got an integer"),
