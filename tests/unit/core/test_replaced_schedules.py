@@ -98,3 +98,23 @@ def test_busy_instance_lists_adjacent_slots_as_one_range_although_a_newer_schedu
     world.instance(hourly("other"), spec(every=120), name="new", workers=1)
     world.advance(90_000)
     assert lost_ranges(world) == [(SLOT_MS, SLOT_MS + MINUTE_MS, "missed")]
+
+
+@pytest.mark.parametrize("restarts", [1, 2])
+def test_downtime_is_listed_once_after_an_old_instance_has_run_the_last_shared_slot(restarts):
+    world = World()
+    old = world.instance(spec(every=3_600, jitter=0), name="old")
+    world.advance(HOUR_MS - 30_000)
+    new = world.instance(spec(jitter=10), name="new")
+    world.advance(50_000)
+    shared_ms = START_MS + HOUR_MS
+    assert world.run(shared_ms).runner == "old"
+    old.kill()
+    new.kill()
+    world.advance(5 * MINUTE_MS)
+    for number in range(restarts):
+        successor = world.instance(spec(), name=f"successor-{number}")
+        world.advance(5_000)
+        successor.kill()
+    assert lost_ranges(world) == [(shared_ms + MINUTE_MS, shared_ms + 4 * MINUTE_MS, "missed")]
+    assert world.run(shared_ms + 5 * MINUTE_MS).status == "success"
