@@ -15,6 +15,7 @@ from leaselib._housekeeping.overdue import find_overdue
 from leaselib._model.entries import EntryKind, RunKey
 from leaselib._util.clock import SystemClock, from_ms, to_ms
 from tests.support.fast_polling import override_timing
+from tests.support.harness import START_MS, World, spec
 from tests.support.instance_info import register_instance, report_progress
 from tests.support.waiting import until
 
@@ -269,3 +270,17 @@ def test_scheduler_emits_blocked_for_a_hung_run_of_another_instance():
     with scheduler:
         until(lambda: events, "a blocked event")
     assert [(event.name, event.job, event.slot) for event in events] == [("blocked", "hung", from_ms(started_ms))]
+
+
+def test_job_is_reported_although_an_older_schedule_has_set_its_due_time():
+    world = World()
+    old = world.instance(spec(every=3_600, jitter=0), name="old")
+    world.advance(3_570_000)
+    new = world.instance(spec(jitter=10), name="new")
+    world.advance(50_000)
+    assert world.run(START_MS + 3_600_000).runner == "old"
+    old.kill()
+    new.kill()
+    world.advance(300_000)
+    assert [report.job for report in find_overdue(world.store, lambda: True)] == ["job"]
+    assert list(find_overdue(world.store, lambda: True)) == []
