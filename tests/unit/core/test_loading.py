@@ -10,7 +10,8 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up
-from tests.support.harness import START_MS, Delivery, Work, World, transient_error
+from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
+from tests.support.incidents import lost
 
 
 class FailedAsAWhole(Delivery):
@@ -83,14 +84,38 @@ def test_deleted_job_stays_loaded_only_while_its_run_needs_a_takeover(has_ended)
     assert ("job" in busy.coordinator.jobs, claim.withdrawn) == (not has_ended, has_ended)
 
 
-def test_manual_run_does_not_wait_for_a_job_that_cannot_be_loaded():
+@pytest.mark.parametrize(("error", "outcome"), [(locked(), "busy"), (StoreError("malformed", job="job"), "won")])
+def test_manual_run_does_not_wait_for_a_job_that_cannot_be_loaded(error, outcome):
     world = World()
-    fail_requests(world, locked(), lambda request: request.kind == "states")
+    fail_requests(world, error, lambda request: request.kind == "states")
     a = world.instance(without_catch_up())
     world.advance(1_000)
     a.run_now()
     world.advance(500)
-    assert a.manual_outcomes == ["won"]
+    assert a.manual_outcomes == [outcome]
+
+
+@pytest.mark.parametrize("manual_ms", [100, 20_000])
+def test_manual_run_hides_no_waiting_slot_after_a_failed_read(manual_ms):
+    def work(instance, attempt):
+        if attempt.record.reason == "manual":
+            return Work(manual_ms)
+        return Work(7_000 if attempt.record.slot_ms == START_MS + 10_000 else 0)
+
+    world = World()
+    world.work = work
+    a = world.instance(spec(every=5))
+    world.advance(7_000)
+    a.freeze(19_000)  # The slot :10 starts at :26, and three more wait behind it.
+    world.advance(20_000)
+    fail_requests(world, locked(), lambda request: request.is_load)
+    world.advance(6_500)
+    a.run_now()
+    world.advance(500)
+    world.restore()
+    world.advance(60_000)
+    accounted = {*lost(world), *(event.slot_ms for event in a.events("success"))}
+    assert {START_MS + 15_000, START_MS + 20_000, START_MS + 25_000} <= accounted
 
 
 def test_new_schedule_is_found_by_the_periodic_refresh_if_the_audit_log_cannot_be_read():
