@@ -10,7 +10,7 @@ from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up
-from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
+from tests.support.harness import DELIVERED, START_MS, Delivery, Work, World, spec, transient_error
 from tests.support.incidents import lost
 
 
@@ -184,3 +184,26 @@ def test_warnings_about_jobs_that_cannot_run_end_when_they_say_so(monkeypatch):
         "Further warnings with the same cause are omitted.",
         "Further warnings of this kind are omitted.",
     ]
+
+
+@pytest.mark.parametrize("failed_reads", [0, 1, 3])
+def test_stored_job_continues_although_reads_fail_after_the_clock_is_set_back(failed_reads):
+    world = World()
+    a = world.instance()
+    a.add_handler()
+    world.store.put_job("job", "send", Every(60))
+    world.store_offset_ms = 6 * 3_600_000
+    world.advance(90_000)
+    failures = []
+
+    def deliver(batch):
+        if len(failures) < failed_reads and any(request.is_load for request in batch.requests):
+            failures.append(batch)
+            return Delivery(error=locked(), affects=lambda request: request.is_load)
+        return DELIVERED
+
+    world.delivery = deliver
+    world.store_offset_ms = 0
+    world.advance(240_000)
+    assert len(failures) == failed_reads
+    assert 0 <= world.store_ms - a.events("success")[-1].slot_ms <= 61_000
