@@ -4,9 +4,10 @@ import pytest
 
 from leaselib import At
 from leaselib._util.clock import from_ms
-from tests.lease_rules.one_job import HOUR
+from tests.lease_rules.one_job import HOUR, LEASE
 from tests.support.core_scenarios import LEASE_MS, TAKEOVER_BOUND_MS, create_dead_run, hourly, running_attempt
 from tests.support.harness import START_MS, Work, World, spec
+from tests.support.incidents import lost
 
 # Unfinished runs
 
@@ -201,3 +202,29 @@ def test_instance_that_loses_a_catch_up_becomes_its_backup():
     a.kill()
     world.advance(TAKEOVER_BOUND_MS)
     assert b.summary("start") == [("start", "takeover")]
+
+
+@pytest.mark.parametrize("is_dismissed", [False, True], ids=["listed", "dismissed"])
+@pytest.mark.parametrize("starts_first", [True, False], ids=["start, then pause", "pause, then start"])
+def test_pause_does_not_start_a_run_that_a_start_leaves(job, starts_first, is_dismissed):
+    job.start_first_run().kill()
+    job.advance_to(3.5 * HOUR)
+    steps = [job.start_instance, lambda: job.world.store.pause("job")]
+    for step in steps if starts_first else reversed(steps):
+        step()
+        job.advance(LEASE)
+        if is_dismissed and lost(job.world):
+            job.world.store.dismiss("job")
+    job.advance_to(4.1 * HOUR)
+    job.world.store.resume("job")
+    job.advance_to(5 * HOUR + 1)
+    assert job.starts() == [(0, "scheduled"), (5 * HOUR, "scheduled")]
+    assert job.run().status == "interrupted"
+
+
+def test_run_that_dies_during_a_pause_is_taken_over(job):
+    runner = job.start_first_run(backups=1)
+    job.world.store.pause("job")
+    job.advance(LEASE)
+    runner.kill()
+    job.expect_takeover()

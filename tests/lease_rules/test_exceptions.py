@@ -181,13 +181,22 @@ def test_start_continues_an_old_run_of_a_job_with_run_on_start():
     assert job.starts() == [(0, "scheduled"), (0, "takeover")]
 
 
-def test_pause_continues_a_run_that_a_start_had_left(job):
-    """Takeovers continue in a pause, and a paused job has no next run to close the dead one."""
-    crash_and_stay_down(job)
+def test_run_that_was_left_continues_if_the_schedule_ends_in_a_pause(job):
+    """No next run would ever close it."""
+    crash_and_stay_down(job, end=4.5 * HOUR)
+    job.world.store.pause("job")
+    job.advance_to(4.5 * HOUR)
     job.start_instance()
     job.advance(LEASE)
-    assert job.starts() == [(0, "scheduled")]
+    assert job.starts() == [(0, "scheduled"), (0, "takeover")]
+
+
+def test_start_continues_an_old_run_if_a_pause_has_skipped_all_newer_slots(job):
+    """Those slots were never due, so they replace nothing."""
+    job.start_first_run().kill()
     job.world.store.pause("job")
+    job.advance_to(3.5 * HOUR)
+    job.start_instance()
     job.advance(LEASE)
     assert job.starts() == [(0, "scheduled"), (0, "takeover")]
 

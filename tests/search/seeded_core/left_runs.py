@@ -12,20 +12,20 @@ def backup_since_ms(member, run):
     cluster, start_ms = member.world, member.started_ms
     is_newest = run.slot_ms == max(cluster.runs_at(run.job, start_ms), default=None)
     if is_newest and _has_newer_slot(cluster, run, start_ms):
-        # The run must still continue if a manual run waits for it, or if no slot may come to replace it.
+        # The run must still continue if a manual run waits for it, or if a new schedule may have no slot to replace it.
         return min(_first_manual_run_ms(member, run.job), _first_change_ms(member, run.job))
     return start_ms
 
 
 def _has_newer_slot(cluster, run, at_ms):
-    """Return whether a slot has come due since a run's lease expired. A pause or a changed schedule rules that out."""
-    pauses = cluster.faults_between(run.expired_ms, at_ms, {"pause", "timed-pause"})
-    schedule_changes = cluster.faults_between(START_MS, at_ms, {"reschedule"})
-    if any(action.job == run.job for action in (*pauses, *schedule_changes)):
+    """Return whether a slot came due after a run's lease expired, and before any pause. A new schedule voids it."""
+    if any(action.job == run.job for action in cluster.faults_between(START_MS, at_ms, {"reschedule"})):
         return False
 
+    pauses = cluster.faults_between(run.expired_ms, at_ms, {"pause", "timed-pause"})
+    until_ms = min((START_MS + pause.at_ms for pause in pauses if pause.job == run.job), default=at_ms)
     store_offset_ms = sum(step.amount_ms for step in cluster.faults_between(START_MS, at_ms, {"store-step"}))
-    slots_ms = cluster.plan.job(run.job).slots(run.expired_ms + store_offset_ms + 1, at_ms + store_offset_ms)
+    slots_ms = cluster.plan.job(run.job).slots(run.expired_ms + store_offset_ms + 1, until_ms + store_offset_ms)
     return any(slot_ms > run.slot_ms for slot_ms in slots_ms)
 
 
@@ -39,7 +39,7 @@ def _first_manual_run_ms(member, job):
 
 
 def _first_change_ms(member, job):
-    """Return the true time by which a member's poll finds the job's first pause or new schedule, or else infinity."""
-    changes = member.world.faults_between(member.started_ms, math.inf, {"pause", "timed-pause", "reschedule"})
+    """Return the true time by which a member's poll finds the job's first new schedule, or else infinity."""
+    changes = member.world.faults_between(member.started_ms, math.inf, {"reschedule"})
     changed_ms = min((START_MS + change.at_ms for change in changes if change.job == job), default=math.inf)
     return changed_ms + Timing().action_poll_interval_ms

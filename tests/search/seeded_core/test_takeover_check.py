@@ -69,17 +69,17 @@ def test_run_may_not_be_left_after_an_action(monkeypatch, action):
     assert_takeover_is_required(monkeypatch, restart(start_ms=NEXT_SLOT_MS + 2_000).adding([action]))
 
 
-@pytest.mark.parametrize(
-    "action",
-    [
-        Fault("pause", 43_000, job=pairs.JOB, duration_ms=250_000),
-        Fault("timed-pause", 43_000, job=pairs.JOB, duration_ms=20_000),
-        Fault("reschedule", 43_000, job=pairs.JOB, amount_ms=60_000),
-    ],
-    ids=lambda action: action.kind,
-)
-def test_left_run_must_continue_after_a_later_change(monkeypatch, action):
-    assert_takeover_is_required(monkeypatch, restart(start_ms=NEXT_SLOT_MS + 2_000).adding([action]))
+def test_left_run_must_continue_after_a_later_change_of_schedule(monkeypatch):
+    change = Fault("reschedule", 43_000, job=pairs.JOB, amount_ms=60_000)
+    assert_takeover_is_required(monkeypatch, restart(start_ms=NEXT_SLOT_MS + 2_000).adding([change]))
+
+
+@pytest.mark.parametrize("pause_ms", [41_500, 43_000], ids=["before the start", "after the start"])
+@pytest.mark.parametrize("kind", ["pause", "timed-pause"])
+def test_left_run_stays_left_in_a_later_pause(kind, pause_ms):
+    pause = Fault(kind, pause_ms, job=pairs.JOB, duration_ms=20_000)
+    cluster, violations = check_plan(restart(start_ms=NEXT_SLOT_MS + 2_000).adding([pause]))
+    assert (cluster.run(START_MS + INTERVAL_MS, pairs.JOB).attempt, violations) == (1, [])
 
 
 def test_older_of_two_concurrent_runs_may_not_be_left(monkeypatch):
