@@ -207,3 +207,15 @@ def test_stored_job_continues_although_reads_fail_after_the_clock_is_set_back(fa
     world.advance(240_000)
     assert len(failures) == failed_reads
     assert 0 <= world.store_ms - a.events("success")[-1].slot_ms <= 61_000
+
+
+@pytest.mark.parametrize(("error", "reports"), [(StoreError("malformed", job="job"), 1), (locked(), 0)])
+def test_stored_job_that_cannot_be_loaded_is_reported_once_unless_the_error_is_transient(error, reports):
+    world = World()
+    world.store.put_job("job", "send", Every(10))
+    fail_requests(world, error, lambda request: request.is_load)
+    a = world.instance()
+    a.add_handler()
+    world.advance(90_000)
+    assert "cannot be loaded" in a.warnings[0]
+    assert [(event.job, event.reason) for event in a.events("store_error")] == [("job", "malformed")] * reports
