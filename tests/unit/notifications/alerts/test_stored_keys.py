@@ -123,8 +123,8 @@ DELETE = (
     "prevent that with `leaselib delete URL job`."
 )
 CASES = [
-    Case(EventOf("failed"), "failed", "job"),
-    Case(EventOf("failed", job="remind:1", handler="remind"), "failed", "remind"),
+    Case(EventOf("failed"), "failed", "job", "job failed (OSError)"),
+    Case(EventOf("failed", job="remind:1", handler="remind"), "failed", "remind", "remind failed (OSError)"),
     Case(EventOf("interrupted", "max_attempts"), "interrupted", "job"),
     Case(EventOf("interrupted", "superseded"), "interrupted", "job"),
     Case(EventOf("lost", "refused"), "lost", "job"),
