@@ -343,3 +343,13 @@ def test_forked_child_does_not_wait_for_the_handlers_of_its_parent():
             app.engine.await_late_outcomes()
             assert app.engine.cut_off_jobs() == []
         wait_for.assert_not_called()
+
+
+@pytest.mark.parametrize(("handler", "check"), [("old", "old"), ("renamed", "current")])
+def test_dead_run_pings_its_own_handlers_check_although_the_job_has_changed(handler, check):
+    with started() as app, mock.patch.object(app.engine._pings, "put") as put:
+        app.scheduler.handler("old", ping="https://monitor.invalid/old")(lambda: None)
+        app.scheduler.add(print, RARELY, name="job", ping="https://monitor.invalid/current")
+        with app.engine.lock:
+            app.engine.emit("interrupted", reason="max_attempts", job="job", slot_ms=0, handler=handler)
+    assert [call.args[2].success for call in put.call_args_list] == [f"https://monitor.invalid/{check}?rid={{run_id}}"]
