@@ -12,6 +12,7 @@ import weakref
 from collections import Counter
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -622,3 +623,23 @@ def test_missed_slot_is_pinged_only_for_a_stored_job(handler, is_pinged):
 
 def test_rate_limit_is_not_retried_if_retries_are_off():
     assert _retry_delay_s(RateLimitError("HTTP 429"), 0, ()) is None
+
+
+@pytest.mark.parametrize(
+    ("setup", "checks"),
+    [("default", ["/mail", "/mail"]), ("own ping", ["/a", "/b"]), ("namesake", ["/a", "/b"]), ("recurs", ["/a", "/b"])],
+)
+def test_one_offs_share_their_handlers_check_of_the_default_ping(setup, checks):
+    ping = {"success": "https://monitor.invalid/{job}"}
+    with started(jitter=0, ping=ping) as app, mock.patch.object(app.engine._pings, "put") as put:
+        app.scheduler.handler("mail", **{"ping": ping} if setup == "own ping" else {})(lambda: None)
+        if setup == "namesake":
+            app.scheduler.add(print, RARELY, name="mail")
+        for name in "ab":
+            app.scheduler.put_job(name, "mail", RARELY if setup == "recurs" else At(app.scheduler.store.now()))
+            if setup == "recurs":
+                app.scheduler.store.run_now(name)
+        until(lambda: sum(call.args[0] == "success" for call in put.call_args_list) == 2)
+    pings = [call.args for call in put.call_args_list if call.args[0] == "success"]
+    urls = sorted(urls.of(job, slot_ms)["success"] for _, job, urls, slot_ms, _ in pings)
+    assert urls == [f"https://monitor.invalid{check}" for check in checks]
