@@ -134,7 +134,8 @@ def test_confirm_does_not_block_the_runners_own_requests(store, slot, app_connec
     assert store.confirm(app_connection, "job", slot, "t1")
     assert store.finish_in_transaction(app_connection, "job", slot, "t1")
     app_connection.commit()
-    assert store.get("job", slot).status == "success"
+    run = store.get("job", slot)
+    assert (run.status, run.result_error) == ("success", "ctx.finish() stores no result.")
 
 
 def test_effect_and_finish_commit_atomically(server, store, slot, effects, app_connection):

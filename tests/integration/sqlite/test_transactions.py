@@ -164,6 +164,7 @@ def test_takeover_waits_for_a_confirmed_transaction(store, db):
         assert store.finish_in_transaction(db, "job", slot, "t1")
         db.execute("COMMIT")
     assert takeover.result().outcome == "finished"
+    assert store.get("job", slot).result_error == "ctx.finish() stores no result."
 
 
 def test_unsuitable_connection_is_rejected(store, db, tmp_path):

@@ -1,4 +1,4 @@
-"""A result that cannot be stored is reported once, and the run still succeeds."""
+"""A result that cannot be stored is reported once. The run succeeds, but the next cannot read that result."""
 
 import math
 from datetime import datetime, timedelta, timezone
@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from leaselib import At, MemoryStore, Scheduler
-from leaselib.testing import Simulation
+from leaselib import At, ConfigurationError, MemoryStore, Scheduler
+from leaselib.testing import FakeContext, Simulation
+from tests.support.transfer import export, load
 
 
 class Unreadable(dict):
@@ -66,3 +67,59 @@ def test_each_handler_warns_once_for_all_its_jobs(caplog):
         simulation.advance(seconds=10)
     subjects = sorted(warning.partition(" returned")[0] for warning in warnings_in(caplog))
     assert subjects == ["Handler 'export'", "Handler 'mail'"]
+
+
+def return_datetime(ctx):
+    return ctx.slot
+
+
+def finish_and_return_cursor(ctx):
+    ctx.finish(object())
+    return 42
+
+
+@pytest.mark.parametrize(("end", "cause"), [(return_datetime, "datetime"), (finish_and_return_cursor, "ctx.finish()")])
+def test_incremental_job_fails_instead_of_starting_over_until_it_handles_the_lost_result(end, cause):
+    scheduler, positions, has_fallback = Scheduler(MemoryStore()), [], False
+
+    @scheduler.every(60, name="sync")
+    def sync(ctx):
+        if has_fallback and ctx.previous.result_error:
+            return 7
+        positions.append(ctx.previous and ctx.previous.result)
+        return None if has_fallback else end(ctx)
+
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        simulation.advance(minutes=3)
+        assert positions == [None]
+        assert cause in simulation.store.runs("sync")[0].error
+        has_fallback = True
+        simulation.advance(minutes=2)
+    assert positions == [None, 7]
+
+
+def test_job_that_does_not_read_the_lost_result_keeps_succeeding():
+    scheduler = Scheduler(MemoryStore())
+    scheduler.every(60, name="sync")(lambda ctx: {ctx.previous and ctx.previous.slot, repr(ctx.previous)})
+    with Simulation(scheduler) as simulation:
+        simulation.advance(minutes=3)
+        assert [run.status for run in simulation.store.runs("sync")] == ["success"] * 3
+
+
+def test_lost_result_survives_an_export_without_a_new_field(store):
+    scheduler = Scheduler(MemoryStore())
+    scheduler.every(60, name="sync")(return_datetime)
+    with Simulation(scheduler) as simulation:
+        simulation.advance(minutes=1)
+        (original,), text = simulation.store.runs("sync"), export(simulation.store)
+    assert "result_error" not in text
+    load(store, text)
+    (imported,) = store.runs("sync")
+    assert (imported.error, imported.result_error) == (None, original.result_error)
+    assert "datetime" in imported.result_error
+
+
+def test_fake_context_raises_for_a_result_that_could_not_be_stored():
+    ctx = FakeContext(previous=datetime(2001, 1, 1, tzinfo=timezone.utc), previous_result={"a set"})
+    with pytest.raises(ConfigurationError, match="could not be stored"):
+        _ = ctx.previous.result
