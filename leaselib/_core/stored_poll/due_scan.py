@@ -152,8 +152,11 @@ class DueScan:
         return room
 
     def _is_stuck(self, entry: IndexedJob, now_ms: int) -> bool:
-        """Return whether a job cannot start for now, and has a retry planned."""
+        """Return whether a job cannot start for now, because it is paused or has a retry planned."""
         instance = self._instance
+        pause = instance.handler_pauses.of_job(self._handler, entry.job)
+        if pause is not None and pause.is_active(instance.poll_shard.store_ms(now_ms)):
+            return True
         if instance.load_backoffs.holds(entry.job, now_ms):
             return True
         for shard in instance.shards:

@@ -6,7 +6,8 @@ from functools import partial
 
 from leaselib._core.io.outbox import Query
 from leaselib._core.shard import InstanceState
-from leaselib._model.entries import Entry, EntryKind, handler_pauses
+from leaselib._model.entries import Entry, EntryKind
+from leaselib._model.handler_pauses import PausesByHandler
 from leaselib._model.requests import ListEntries
 
 
@@ -19,8 +20,10 @@ def read_handler_pauses(instance: InstanceState) -> None:
 
 def _on_pauses(instance: InstanceState, entries: list[Entry], now_ms: int) -> None:
     before = instance.handler_pauses
-    instance.handler_pauses = handler_pauses(entries)
-    changed = {name for name in instance.handlers if before.get(name) != instance.handler_pauses.get(name)}
+    after = instance.handler_pauses = PausesByHandler(entries)
+    changed = {name for name in instance.handlers if before.of_handler(name) != after.of_handler(name)}
+    if before.releases != after.releases:
+        changed = set(instance.handlers)
     if not changed:
         return
     instance.on_stored_jobs_changed()

@@ -127,7 +127,7 @@ def test_pause_and_resume_reach_a_hidden_job(records, job):
     deploy(records)
     records.scan()
     assert "dropped" in records.store.pause(job)
-    assert "dropped" in records.store.resume(None)
+    assert "dropped" in records.store.resume(job)
 
 
 def test_holder_that_starts_during_the_scan_is_seen(records):

@@ -54,14 +54,14 @@ def test_audit_log_records_actions_newest_first(store: MemoryStore) -> None:
     assert paused is not None
     assert (paused.actor, paused.until) == ("ben", None)
     advance(1)
-    assert store.resume(actor="ann") == ["sync"]
-    assert store.resume(actor="ann") == [], "the job is no longer paused"
+    assert store.resume("sync", actor="ann") == ["sync"]
+    assert store.resume("sync", actor="ann") == [], "the job is no longer paused"
     advance(1)
     store.reschedule("sync", "every 5 min", actor="ann")
     entries = store.audit_log()
     assert [(entry.action, entry.actor, entry.job) for entry in entries] == [
         ("reschedule", "ann", "sync"),
-        ("resume", "ann", "*"),
+        ("resume", "ann", "sync"),
         ("pause", "ben", "sync"),
         ("pause", "ann", "*"),
     ]

@@ -33,8 +33,9 @@ def bulk(store):
 
 
 def paused_jobs(store):
+    """Return the jobs whose records have a pause."""
     store.unreadable.clear()
-    return [job.name for job in store.find_jobs(state="paused")]
+    return [job for job, state in store.job_states(store.jobs(), 0).items() if state.facts.pause is not None]
 
 
 @pytest.mark.parametrize(("job", "paused"), [("bad", ["bad"]), (None, ["bad", "good"])])

@@ -3,6 +3,8 @@
 import pytest
 
 from leaselib import At, Every
+from leaselib._model.entries import Entry
+from leaselib._model.handler_pauses import PausesByHandler
 from leaselib._model.metadata import Pause
 from leaselib._operations.manual_runs.rerun_targets import find_success, is_past_slot
 from leaselib._util.clock import from_ms, to_ms
@@ -27,7 +29,8 @@ ENDED = Every(60, end=from_ms(8 * M)).describe()
     ],
 )
 def test_slot_is_past_unless_it_will_still_run(state, minute, is_past):
-    assert is_past_slot(state, minute * M, NOW, lambda _: Pause(None, 0, "ann", "")) == is_past
+    pauses = PausesByHandler([Entry(state.facts.handler or "", 0, Pause(None, 0, "ann", "").encode())])
+    assert is_past_slot(state, minute * M, NOW, lambda: pauses) == is_past
 
 
 def test_any_later_success_does_the_work_of_a_one_off(scripted):

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from leaselib._model.job_facts import JobFacts
 from leaselib._model.metadata import MetadataChanges, Pause
-from leaselib._operations.updates import Change
+from leaselib._model.requests import Change
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
 
@@ -53,6 +53,16 @@ def plan_bulk_pause(facts: JobFacts, pause: Pause) -> Change | None:
         return None
     changes = bulk_pause_changes(pause, facts.own_pause(pause.since_ms))
     return Change(changes | _paused_from_change(facts, pause), facts.expected("paused"))
+
+
+def plan_following_hold(facts: JobFacts, hold: Pause, now_ms: int) -> Change | None:
+    """Return the change for a job in code that the last pause of all jobs, or the end of that pause, has missed."""
+    is_paused_or_resumed_since = facts.pause is not None and facts.pause.since_ms >= hold.since_ms
+    if hold.is_active(now_ms):
+        return None if is_paused_or_resumed_since else plan_bulk_pause(facts, hold)
+    if facts.pause is not None and facts.pause.since_ms == hold.since_ms:
+        return plan_resume(facts, hold._replace(until_ms=now_ms, since_ms=now_ms), bulk_only=True)
+    return None
 
 
 def plan_own_pause(facts: JobFacts, pause: Pause) -> Change | None:

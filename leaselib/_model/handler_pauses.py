@@ -1,0 +1,109 @@
+"""The pauses that are stored in the entry table instead of a job's record, and so also apply to jobs created later.
+
+There are three kinds of `HANDLER_PAUSES` entry:
+
+- The last pause of a handler, under the handler's name.
+- The *hold*, under the name `HOLD`. A pause of all jobs is written to each job's record, and the hold extends it to the
+  jobs that are created meanwhile. For a stored job, it acts like a pause of the job's handler.
+- A *release*, which ends the hold early for some jobs, because they were resumed by name, prefix or handler.
+
+Release 1.2 takes the hold for the pause of a handler that it does not have, and ignores the releases as malformed.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from leaselib._model.decoding import optional, required, skip_invalid
+from leaselib._model.entries import Entry, short_digest
+from leaselib._model.metadata import Pause
+from leaselib._model.rules import MAX_TIME_MS
+
+HOLD: Final = "(all jobs)"
+RELEASE_PREFIX: Final = f"{HOLD} "
+
+
+class Release(NamedTuple):
+    """The stored jobs for which the hold has ended at `at_ms`: one job, or those of a handler and name prefix."""
+
+    at_ms: int
+    job: str | None = None
+    handler: str | None = None
+    prefix: str = ""
+
+    @property
+    def entry_name(self) -> str:
+        """The entry's name, which is the same for releases of the same jobs."""
+        return RELEASE_PREFIX + short_digest(json.dumps([self.job, self.handler, self.prefix]))
+
+    def encode(self) -> str:
+        return json.dumps(self._asdict())
+
+    @classmethod
+    def decode(cls, text: str) -> Release:
+        """Parse an entry text, or raise one of `DECODE_ERRORS`."""
+        fields = required(json.loads(text), dict)
+        job, handler = optional(fields["job"], str), optional(fields["handler"], str)
+        return cls(required(fields["at_ms"], int), job, handler, required(fields["prefix"], str))
+
+
+class PausesByHandler:
+    """What the `HANDLER_PAUSES` entries say. Each pause is the last of its kind, and may have ended.
+
+    Attributes:
+        own: The pause that was set on each handler itself.
+        hold: The hold.
+        releases: The releases from that hold.
+    """
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        texts = {entry.name: entry.text for entry in entries}
+        release_texts = [texts.pop(name) for name in sorted(texts) if name.startswith(RELEASE_PREFIX)]
+        self.own = dict(skip_invalid(lambda name: (name, Pause.decode(texts[name])), texts))
+        self.hold = self.own.pop(HOLD, None)
+        self.releases = list(skip_invalid(Release.decode, release_texts))
+        self._release_by_job = {release.job: release for release in self.releases if release.job is not None}
+        self._releases_of_many = [release for release in self.releases if release.job is None]
+
+    def active_hold(self, now_ms: int) -> Pause | None:
+        """Return the hold if it is in effect."""
+        return self.hold if self.hold is not None and self.hold.is_active(now_ms) else None
+
+    def hold_of(self, handler: str, job: str) -> Pause | None:
+        """Return the hold as it applies to a stored job. If the job was released, the hold ends at that time."""
+        end_times = [
+            release.at_ms
+            for release in self._releases_of_many
+            if release.handler in (None, handler) and job.startswith(release.prefix)
+        ]
+        if job in self._release_by_job:
+            end_times.append(self._release_by_job[job].at_ms)
+        if self.hold is None or not end_times:
+            return self.hold
+        return self.hold._replace(until_ms=min(end_times))
+
+    def of_job(self, handler: str, job: str) -> Pause | None:
+        """Return the pause that a stored job has besides the one in its record: its handler's, or the hold."""
+        return _combine(self.own.get(handler), self.hold_of(handler, job))
+
+    def of_handler(self, handler: str) -> Pause | None:
+        """Return the pause of a handler's jobs, disregarding the releases of only some of them."""
+        return self.of_job(handler, "")
+
+    def stops_all_jobs(self, handler: str, now_ms: int) -> bool:
+        """Return whether no job of a handler can start, so that an instance need not look for due ones."""
+        has_released_jobs = any(release.handler in (None, handler) for release in self.releases)
+        pause = self.own.get(handler) if has_released_jobs else self.of_handler(handler)
+        return pause is not None and pause.is_active(now_ms)
+
+
+def _combine(own: Pause | None, hold: Pause | None) -> Pause | None:
+    """Return the pause that ends last. If the two overlap, it begins when the earlier one does."""
+    if own is None or hold is None:
+        return own or hold
+    first, last = sorted((hold, own), key=lambda pause: MAX_TIME_MS if pause.until_ms is None else pause.until_ms)
+    if first.covers(last.since_ms):
+        return last._replace(since_ms=min(first.since_ms, last.since_ms))
+    return last
