@@ -12,13 +12,10 @@ from leaselib._model.views import Instance
 
 
 def hung_jobs_of(instance: Instance) -> list[str]:
-    """Return the jobs with a hung call on a running instance.
-
-    Older releases do not report `hung_calls`. So fall back to `Instance.hung`, which can also name handlers.
-    """
+    """Return the jobs with a hung call on a running instance."""
     if not instance.alive or instance.report is None:
         return []
-    return sorted({job for job, _ in instance.report.hung_calls}) or list(instance.hung)
+    return sorted({job for job, _ in instance.report.hung_calls})
 
 
 def instances_to_restart(fleet: Fleet) -> list[str]:

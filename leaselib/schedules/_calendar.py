@@ -73,7 +73,7 @@ def _format_value(name: str, value: Any) -> str:
     text = syntax.abbreviate_names(" ".join(text.lower().split()))
     text = _ORDINAL_WEEKDAY.sub(lambda day: f"{day[3]}#{day[1] or day[2]}", text)
     text = re.sub(" ?([-,/]) ?", r"\1", text)  # Remove the spaces around separators.
-    # Store `mon-fri/2` as a list, because older releases also read the stored text, and cannot parse such a step.
+    # Store `mon-fri/2` as a list, so that both spellings are the same schedule.
     text = _WEEKDAY_STEP.sub(_list_weekdays, text)
     if name == "weekday":  # Accept `*/1`. Unlike other steps, it does not depend on which day starts the week.
         text = ",".join("*" if item == "*/1" else item for item in text.split(","))

@@ -18,9 +18,10 @@ LEASE_INDEX_KEY = "leaselib:default:leases"
 MILLISECOND = timedelta(milliseconds=1)
 PUBLISHED_ACL = (
     "~leaselib:* +evalsha +eval +select +wait +role +asking +cluster|slots +time +get +set +hget +hmget +hset +hdel "
-    "+hkeys +zadd +zrem +zrangebyscore +zrevrangebyscore +sadd +srem +smembers +del"
+    "+hkeys +zadd +zrem +zrangebyscore +zrevrangebyscore +sadd +srem +smembers +del +zrangebylex +zlexcount +zcount "
+    "+scard"
 )
-"""The permissions that existing deployments have granted."""
+"""The permissions that the manual requires, and that existing deployments have therefore granted."""
 
 
 def runs_key(job):

@@ -9,16 +9,15 @@ rejects a command with too few arguments before it checks permissions, so each p
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from leaselib.stores._connection import Deadline
-from leaselib.stores._finding import Finding, error, ok, warning
+from leaselib.stores._finding import Finding, error, ok
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import is_refusal, is_unsupported
-from leaselib.stores.redis._keys import EPOCH, INDEX_NAMES, Keyspace
+from leaselib.stores.redis._keys import EPOCH, Keyspace
 from leaselib.stores.redis._transport.node import NodeConnection
 
-_HAVE_FALLBACKS = {"zlexcount", "zcount", "scard", "srem"}  # The scripts also work without these commands.
 # SADD fails harmlessly on a key of another type, so it is tried on the namespace's `epoch`, which is a string.
 # If that key is missing, SADD is not tried, and counts as permitted.
 _TRY_SADD = "if redis.call('GET', KEYS[1]) then redis.call('SADD', KEYS[1], '') end"
@@ -34,7 +33,7 @@ def check_commands(config: RedisConfig, connection: NodeConnection, deadline: De
         if probe[0] in ("EVAL", "EVALSHA", "WAIT"):
             probes[name.upper()] = probe
         # Do not require ASKING. A Redis Cluster has it, and a service that shards behind a proxy does not need it.
-        elif name not in _HAVE_FALLBACKS and name != "asking":
+        elif name != "asking":
             probes[f"{name.upper()} in scripts"] = (*in_script, *probe)
     replies = connection.call_all(probes.values(), deadline)
     missing = [name for name, reply in zip(probes, replies, strict=True) if is_unsupported(reply)]
@@ -46,34 +45,19 @@ def check_commands(config: RedisConfig, connection: NodeConnection, deadline: De
 
 
 def check_permissions(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Finding:
-    """Report the commands that one server denies, and what their lack prevents."""
+    """Report the commands that one server denies."""
     keyspace = Keyspace(config.namespace, sharded=config.sharded)
     probes = _probes(config, keyspace)
     replies = connection.call_all(probes.values(), deadline)
     denied = [name for name, reply in zip(probes, replies, strict=True) if is_refusal(reply)]
     if not {"eval", "get"}.isdisjoint(denied) and "sadd" in denied:
         denied.remove("sadd")  # The probe of SADD uses EVAL and GET, so its refusal proves nothing.
-    _job_set, *index_keys = keyspace.index_keys()
-    # Find out whether there are stored jobs. The index `due` lists only such jobs, and all its scores are 0. Do not
-    # read it with ZRANGEBYLEX, because that command may be denied.
-    due = connection.call("ZRANGEBYSCORE", index_keys[INDEX_NAMES.index("due")], 0, 0, "LIMIT", 0, 1, deadline=deadline)
-    return evaluate_permissions(denied, has_stored_jobs=isinstance(due, list) and bool(due))
-
-
-def evaluate_permissions(denied: Collection[str], *, has_stored_jobs: bool) -> Finding:
-    """Rate the lack of some commands."""
     if not denied:
         return ok("permissions", "all commands are permitted")
     found = f"denied: {', '.join(denied).upper()}"
     rules = " ".join(f"+{name}" for name in denied)
     remedy = f"Change your provider's access rules, or run ACL SETUSER <user> ~leaselib:* {rules}."
-    essential = set(denied) - _HAVE_FALLBACKS
-    if essential - {"zrangebylex"}:
-        return error("permissions", found, f"Instances with this user cannot run jobs. {remedy}")
-    if essential:
-        report = error if has_stored_jobs else warning
-        return report("permissions", found, f"Instances with this user cannot run stored jobs. {remedy}")
-    return warning("permissions", found, f"Listings slow down as jobs are added. {remedy}")
+    return error("permissions", found, f"Instances with this user cannot run jobs. {remedy}")
 
 
 def _probes(config: RedisConfig, keyspace: Keyspace) -> dict[str, tuple[str | bytes | int, ...]]:

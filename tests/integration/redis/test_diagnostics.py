@@ -195,17 +195,15 @@ def test_each_missing_permission_is_named_and_nothing_is_written(server, store, 
             connect(create_user(server, acl=ACL_RULES, without=[rule]), wait_replicas=1), "permissions"
         )
         assert finding.advice.endswith(f"~leaselib:* {rule}.")
-        assert finding.level == (WARNING if rule in ("+srem", "+zlexcount", "+zcount", "+scard") else ERROR)
+        assert finding.level == ERROR
     assert server.contents() == before
 
 
 @pytest.mark.slow
-def test_older_acl_is_an_error_once_the_cluster_has_stored_jobs(cluster, connect):
-    store = connect(create_user(cluster))
+def test_missing_permissions_of_a_cluster_are_named_together(cluster, connect):
+    store = connect(create_user(cluster, without=["+zrangebylex", "+zlexcount", "+zcount", "+scard"]))
     finding = finding_for(store, "permissions")
-    assert (finding.level, finding.found) == (WARNING, "denied: SCARD, ZCOUNT, ZRANGEBYLEX, ZLEXCOUNT")
-    put_due_job(store, "job")
-    assert ERROR in [finding.level for finding in store.diagnose() if finding.what == "permissions"]
+    assert (finding.level, finding.found) == (ERROR, "denied: SCARD, ZCOUNT, ZRANGEBYLEX, ZLEXCOUNT")
 
 
 def test_replication_problems_are_detected(server, store, connect):

@@ -207,15 +207,6 @@ def test_malformed_job_without_index_entries_stays_listed(primary, store):
     assert find(store, "all") == ["bad"]
 
 
-def test_searches_without_indexes_inspect_each_job_once(primary, gateway, store, connect):
-    update(store, "job", since=1)
-    create_user(primary, without=["+zrangebyscore"])
-    reader = connect(f"redis://limited:s3cret@{gateway.address}")
-    pages = reader.send_requests([requests.FindJobs("all"), requests.FindJobs("code")])
-    assert [[found.job for found in page.jobs] for page in pages] == [["job"], ["job"]]
-    assert gateway.count('"inspect_job"') == 1
-
-
 def test_command_that_only_a_proxy_denies_is_reported(primary, connect):
     with command_filter(primary, refuse_command("GET", DENIED)) as address:
         store = connect(f"redis://{address}")

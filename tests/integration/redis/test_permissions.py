@@ -14,6 +14,8 @@ from tests.support.redis_servers import sentinel
 
 pytestmark = pytest.mark.system
 
+WRITE_RULES = ["+set", "+hset", "+hdel", "+zadd", "+zrem", "+sadd", "+srem", "+del"]
+
 
 def test_published_acl_is_sufficient(server, connect):
     url = create_user(server)
@@ -42,7 +44,7 @@ def test_advised_acl_grants_exactly_the_commands_in_use():
     script_commands = {command.lower() for command in re.findall(r"call(?:\(|, )'(\w+)'", script)}
     client_commands = {"evalsha", "eval", "select", "wait", "role", "asking", "cluster|slots", "info"}
     assert set(re.findall(r"\+(\S+)", ACL_RULES)) == script_commands | client_commands
-    assert ACL_RULES.split() == [*PUBLISHED_ACL.split(), "+zrangebylex", "+zlexcount", "+zcount", "+scard", "+info"]
+    assert ACL_RULES.split() == [*PUBLISHED_ACL.split(), "+info"]
 
 
 @pytest.mark.slow
@@ -66,7 +68,7 @@ def test_advised_sentinel_permission_is_sufficient(server, connect):
 
 
 def test_read_only_user_can_read_but_not_manage_jobs(server, store, connect):
-    url = create_user(server, without=["+set", "+hset", "+hdel", "+zadd", "+zrem", "+sadd", "+srem", "+del"])
+    url = create_user(server, without=WRITE_RULES)
     assert_read_only(store, connect(url), "denied permission")
 
 
@@ -74,7 +76,7 @@ def test_read_only_user_can_read_but_not_manage_jobs(server, store, connect):
 def test_read_only_commands_write_nothing(server, store, capsys):
     win(store, due(store))
     before = server.contents()
-    url = create_user(server, acl="~leaselib:* +eval +evalsha +time +get +hget +hmget +smembers +zrevrangebyscore")
+    url = create_user(server, without=WRITE_RULES)
     for command in (["status", url], ["runs", url, "job"], ["watch", url, "--count", "1"]):
         assert main(command) == 0, capsys.readouterr()
     assert main(["status", f"{url}?namespace=typo"]) == 0

@@ -10,14 +10,13 @@ A search takes three steps:
 1. Read each request's *page*, which is the part of an index that it asks for, together with the *suspects*, which are
    the jobs whose entries may be wrong.
 2. Check the suspects.
-3. Answer each request, in one of four ways:
+3. Answer each request, in one of three ways:
 
 | case | further jobs to check | method |
 | --- | --- | --- |
 | `running` or `abandoned` | all in that index | `_answer_from_runs` |
 | another index, on a single server | none | `_answer_from_page` |
 | another index, on a sharded store | those on the page | `_answer_from_checked_page` |
-| the user may not read the index | all in the store | `_answer_without_indexes` |
 
 Whenever a check finds something wrong, the pages that were read before it are outdated, and are read again.
 """
@@ -33,10 +32,8 @@ from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores._index import select_range
 from leaselib.stores.redis._codec import Operation, decode_index_rows, encode_index_read
-from leaselib.stores.redis._errors import is_permission_error
 from leaselib.stores.redis._executor import Result, ScriptExecutor, value_of
 from leaselib.stores.redis._indexes.checker import EntryChecker, Findings
-from leaselib.stores.redis._indexes.corrections import members_in_range
 from leaselib.stores.redis._indexes.suspects import Cursors, Suspects
 
 MAX_PAGE_READS = 8
@@ -105,7 +102,7 @@ class IndexSearch:
             # A single server writes entries together with their job, so only the suspects needed a check.
             return self._answer_from_page(request, page)
         except StoreError as error:
-            return self._answer_without_indexes(request, error)
+            return error
 
     def _answer_from_page(self, request: FindJobs, page: _Page) -> FoundJobs:
         rows, total = value_of(page.result)
@@ -141,23 +138,6 @@ class IndexSearch:
             if entries.get(request.index_name, MAX_TIME_MS) <= result.now_ms:
                 jobs.add(job)
         return select_range([IndexedJob(0, job) for job in sorted(jobs)], request)
-
-    def _answer_without_indexes(self, request: FindJobs, error: StoreError) -> FoundJobs | StoreError:
-        """Inspect every job for a user who may list jobs but lacks ZRANGEBYSCORE. Otherwise, return the error.
-
-        This keeps commands such as `status` working for a read-only user. Two indexes have no such fallback:
-
-        - `due` needs ZRANGEBYLEX, which an ACL for an earlier leaselib may lack. The error says how to grant it.
-        - Only instances read `abandoned`, and they need ZRANGEBYSCORE in any case.
-        """
-        if not is_permission_error(error) or request.index_name in ("due", "abandoned"):
-            return error
-        (listing,) = self._executor.run([self._executor.on_indexes("list_jobs")], self._deadline)
-        try:
-            self._checker.inspect({job: {} for job in value_of(listing) if job not in self._findings.expected})
-        except StoreError:
-            return error
-        return select_range(sorted(members_in_range(request, self._findings.expected)), request)
 
     def _read_pages(self, requests: Sequence[FindJobs]) -> list[_Page]:
         page_reads = [self._encode_page(request) for request in requests]

@@ -71,7 +71,7 @@ end
 -- The expired-lease scan, step 1. See _scan.py for the client's part.
 -- Return the number of indexed runs, and the entries whose lease ended at or after `since`.
 function operations.scan_index(index_key, _, since)
-  local total = #call('ZRANGEBYSCORE', index_key, '-inf', '+inf') -- An earlier leaselib's ACL may deny ZCOUNT.
+  local total = call('ZCOUNT', index_key, '-inf', '+inf')
   return encode({ total, call('ZRANGEBYSCORE', index_key, since, now) })
 end
 

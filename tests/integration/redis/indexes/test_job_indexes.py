@@ -8,7 +8,7 @@ from leaselib._model import requests
 from leaselib._model.records import ClaimRequest
 from leaselib._util.clock import to_ms
 from tests.support.claims import due
-from tests.support.redis_data import assert_permanent, count, create_user, find, put_due_job, runs_key, update
+from tests.support.redis_data import assert_permanent, create_user, find, put_due_job, runs_key, update
 from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
 from tests.support.waiting import until
 
@@ -48,21 +48,11 @@ def test_idle_poll_is_one_script_call(server, store):
     assert commands_of(server, lambda: store.send_requests(poll))["evalsha"] == 1
 
 
-def test_older_acl_lacks_only_the_command_for_due_jobs(server, connect):
-    store = connect(create_user(server))
-    put_due_job(store, "stored")
-    update(store, "code", since=1, failed=True)
-    assert find(store, "all") == store.jobs() == ["code", "stored"]
-    assert (count(store, "all"), count(store, "failed")) == (2, 1)
-    assert_permanent(lambda: find(store, "due"), r"\+zrangebylex")
-
-
-def test_user_without_range_commands_can_list_jobs(server, store, connect):
-    put_due_job(store, "stored")
-    update(store, "code", since=1, failed=True)
-    url = create_user(server, acl="~leaselib:* +eval +evalsha +time +get +hget +hmget +smembers +zrevrangebyscore")
-    reader = connect(url)
-    assert (find(reader, "all"), find(reader, "failed"), count(reader, "code")) == (["code", "stored"], ["code"], 1)
+@pytest.mark.parametrize("rule", ["+zrangebylex", "+zlexcount"])
+def test_search_names_a_missing_permission(server, connect, rule):
+    put_due_job(connect(server.url()), "stored")
+    store = connect(create_user(server, without=[rule]))
+    assert_permanent(lambda: store.send_request(requests.FindJobs("due", "send", count_limit=1)), rule[1:])
 
 
 def test_index_operations_declare_every_key(primary, connect):
@@ -145,10 +135,9 @@ def test_commands_of_a_query_do_not_grow_with_the_number_of_jobs(primary, connec
     assert "smembers" not in few
 
 
-@pytest.mark.parametrize("has_older_acl", [False, True])
 @pytest.mark.parametrize("index_name", ["all", "overdue"])
-def test_page_can_start_at_any_name(primary, connect, index_name, has_older_acl):
-    store = connect(create_user(primary) if has_older_acl else primary.url())
+def test_page_can_start_at_any_name(primary, connect, index_name):
+    store = connect(primary.url())
     names = sorted(["B", "a", "a b", "ab", "z", "é", "漢", "😀", *map(str, range(9))])
     for name in names:
         update(store, name, since=1, due=0, overdue_after=0)
