@@ -213,3 +213,21 @@ def test_run_now_at_import_is_carried_out_if_the_applications_hook_also_calls_st
         assert [receipt.is_signed for receipt in receipts] == [True]  # Otherwise it logs "No jobs run yet".
     finally:
         scheduler.stop()
+
+
+@pytest.mark.parametrize(
+    ("workers", "options", "runs_jobs"),
+    [
+        (2, {}, False),
+        (2, {"cheap": b"false"}, False),
+        (2, {"cheap": True}, True),
+        (2, {"idle": b"60"}, True),
+        (0, {}, True),
+    ],
+    ids=str,
+)
+def test_spooler_runs_jobs_only_if_there_may_be_no_worker(fake_host, caplog, workers, options, runs_jobs):
+    fake_host.load("uwsgi", worker_id=int, i_am_the_spooler=lambda: True, numproc=workers, opt=options)
+    assert starting.is_disabled() is role.is_task_process() is (not runs_jobs)
+    warnings = [record for record in caplog.records if record.levelname == "WARNING" and "spooler" in record.message]
+    assert bool(warnings) is not runs_jobs
