@@ -69,6 +69,17 @@ def test_one_ctrl_c_lets_a_job_finish_in_a_uvicorn_worker(tmp_path):
     assert site.facts("finished")
 
 
+@pytest.mark.parametrize("worker", ["uvicorn_worker.UvicornWorker asgi:app", "sync web:app"])
+def test_ctrl_c_lets_a_job_finish_in_a_gunicorn_worker(tmp_path, worker):
+    site = WatchedSite(tmp_path, "plain", {})
+    site.environment["WORK_LEFT"] = "1.5"
+    with site.hosted_by(f"gunicorn --bind 127.0.0.1:{{PORT}} --worker-class {worker}") as server:
+        site.wait_until_working(server)
+        signal_group(server.pid, signal.SIGINT)
+        server.wait(PATIENCE_S)
+    assert site.facts("finished")
+
+
 @pytest.mark.parametrize(
     "worker",
     [
