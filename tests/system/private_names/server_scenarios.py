@@ -85,6 +85,15 @@ def run_celery(site, command):
         return site.instances() == {process.pid}
 
 
+def run_celery_command(site, command):
+    """The guarantee: no process runs jobs, and an error says so."""
+    site.usual_warning = "No jobs run in this Celery worker"
+    with site.hosted_by(command) as process:
+        site.wait_for(process, lambda: site.facts("child"), "the pool started")
+        time.sleep(DELAYED_START_S)
+        return not site.instances() and site.usual_warning in site.log()
+
+
 def run_rq(site, command):
     """The guarantee: the process for one task runs no jobs, although the task imports the application."""
     port = free_port()
@@ -273,10 +282,19 @@ queue = celery.Celery("shop", broker="memory://")
 @celery.signals.worker_process_init.connect
 def note_child(**_):
     probe.record("child")
+
+if __name__ == "__main__":
+    queue.worker_main(["worker", "--concurrency", "1"])
 """
+CELERY_APP_WITH_INCLUDE = CELERY_APP.replace(", web", "").replace("broker=", 'include=["web"], broker=')
+CELERY_WORKER = "celery -A tasks worker --concurrency 1"
 RQ_TASK = "import time, probe, web\ndef task():\n    time.sleep(2)\n    probe.record('task')"
 
-CELERY = Scenario("celery", run_celery, "celery -A tasks worker --concurrency 1", files=(("tasks.py", CELERY_APP),))
+CELERY = Scenario("celery", run_celery, "{python} tasks.py", files=(("tasks.py", CELERY_APP),))
+CELERY_COMMAND = Scenario("celery command", run_celery_command, CELERY_WORKER, files=(("tasks.py", CELERY_APP),))
+CELERY_INCLUDE = Scenario(
+    "celery include", run_celery_command, CELERY_WORKER, files=(("tasks.py", CELERY_APP_WITH_INCLUDE),)
+)
 RQ = Scenario("rq", run_rq, "rq worker --burst --url {BROKER}", files=(("tasks.py", RQ_TASK),))
 
 # Programs of the user's own

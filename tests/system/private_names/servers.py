@@ -217,6 +217,9 @@ UWSGI = [
 TASK_QUEUES = [
     Entry("billiard", "Process._target", word("billiard celery", "_target"), use.CELERY),
     Entry("billiard", "_launch", word("billiard", "_launch"), use.CELERY),
+    Entry("Celery", "find_app", word("celery", "find_app"), use.CELERY_COMMAND, warning=FORK_WARNING),
+    Entry("Celery", "init_worker", word("celery", "init_worker"), use.CELERY_INCLUDE, warning=FORK_WARNING),
+    Entry("Celery", "pool_cls", word("celery", "pool_cls"), use.CELERY_COMMAND, warning=FORK_WARNING),
     Entry("RQ", "fork_work_horse", word("rq", "fork_work_horse"), use.RQ),
     Entry("RQ", "main_work_horse", word("rq", "main_work_horse"), use.RQ),
     Entry(
