@@ -20,6 +20,7 @@ _DISABLED_JOB = re.compile(r"#[#\s]*(?:@[a-z]+|[\d*][\d*,/-]*(?:\s+[\d*?][\w*,/-
 _TIME_FIELD = re.compile(r"[\d*?][\d*,/#L-]*|(?:(?:sun|mon|tue|wed|thu|fri|sat)(?:[,-]|[#/]\d)?)+", re.IGNORECASE)
 """Matches a word that looks like a field of a schedule, such as `*/5`, `2030` or `mon-fri`."""
 _STRAIGHT_QUOTES = str.maketrans("\u201c\u201d\u201e\u2018\u2019", '"""\'\'')
+MAX_LINE_LENGTH = 16 * 1024
 DEFAULT_SHELL = "/bin/sh"
 USER_NAME = re.compile(r"[^\W\d][\w.@-]{0,31}")
 _EXAMPLE = "as in `0 6 * * * backup.sh`"
@@ -63,6 +64,11 @@ def split_lines(data: bytes) -> list[str]:
 
 def parse_line(line: str, *, system: bool) -> Variable | Options | DisabledJob | JobLine | None:
     """Parse a stripped line. Return None if it is empty or an ordinary comment, or raise ConfigurationError."""
+    if len(line) > MAX_LINE_LENGTH:
+        raise ConfigurationError(
+            f"This line has {len(line):,} characters, but the limit is {MAX_LINE_LENGTH:,}. Shorten it, or move a long "
+            "command or value to a script."
+        )
     options = _OPTIONS.fullmatch(line)
     if not options and line[:1] in ("", "#"):
         return DisabledJob() if _DISABLED_JOB.fullmatch(line) else None

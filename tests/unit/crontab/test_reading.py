@@ -2,6 +2,7 @@
 
 import codecs
 import os
+import tracemalloc
 from types import SimpleNamespace
 
 import pytest
@@ -9,7 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from leaselib._crontab.reading import parse_crontab
-from leaselib._crontab.syntax import split_input
+from leaselib._crontab.syntax import MAX_LINE_LENGTH, split_input
+from leaselib._crontab.variables import MAX_TOTAL_LENGTH, MAX_VARIABLES
 
 POSIX_ONLY = pytest.mark.skipif(os.name != "posix", reason="Windows has other shells and users.")
 
@@ -271,6 +273,34 @@ def test_fingerprint_covers_only_the_command_and_its_variables():
     different = ["A=1\nB=3\n@daily a", "A=1\n@daily a", "A=1\nB=2\n@daily b"]
     assert len({jobs(text)[-1].fingerprint() for text in same}) == 1
     assert len({jobs(text)[-1].fingerprint() for text in same + different}) == 4
+
+
+@pytest.mark.parametrize("start", ["# leaselib: name=", "# ", "A=", "@daily echo "])
+def test_long_line_is_refused(start):
+    [(line, message)] = parse(f"@daily a\n{start.ljust(MAX_LINE_LENGTH + 1, 'x')}\n@daily b").errors
+    assert (line, "the limit is 16,384" in message) == (2, True)
+
+
+@pytest.mark.parametrize(("count", "length"), [(MAX_VARIABLES, 10), (32, MAX_TOTAL_LENGTH // 32)])
+def test_variables_are_limited_but_can_be_set_again(count, length):
+    variables = "".join(f"V{number:04}={'x' * (length - 5)}\n" for number in range(count))
+    assert len(jobs(f"{variables}{variables}@daily a")[0].variables) == count
+    [(line, message)] = parse(f"{variables}A=1\n@daily a").errors
+    assert (line, "at most 1,000 variables" in message) == (count + 1, True)
+
+
+@pytest.mark.slow
+def test_jobs_do_not_copy_the_variables():
+    def memory_of(variable_count):
+        variables = "".join(f"V{number}=1\n" for number in range(variable_count))
+        tracemalloc.start()
+        try:
+            parse(variables + "".join(f"V0={number}\n@daily /bin/a{number}\n" for number in range(200)))
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert memory_of(MAX_VARIABLES) - memory_of(1) < 1_000_000
 
 
 def test_options_never_pass_to_the_wrong_job():
