@@ -3,5 +3,6 @@
 - `service` sets up the log, the stop timeout and the liveness probe around `Scheduler.run_forever()`.
 - `liveness` answers that probe, which a container platform sends.
 - `forced_exit` ends the process if a handler outlasts the stop.
+- `crontab_owners` refuses a crontab that shares a job with that of another user.
 - `open_files` fits the number of a crontab's simultaneous shell commands to the limit on open files.
 """

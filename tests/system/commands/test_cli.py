@@ -64,19 +64,51 @@ def test_sigterm_to_every_process_hands_over_a_command_that_exits_with_zero(star
         assert [(run.status, run.released) for run in store.runs("work")] == [("running", True)]
 
 
-@pytest.mark.release
-@pytest.mark.parametrize(("user", "database"), [("bob", "shop"), ("alice", "blog")])
-def test_same_line_in_different_crontabs_is_reported(start_python, user, database):
-    def start(user, database):
-        Path(database).write_text(f"DB={database}\n@yearly backup $DB")
-        return start_python("-m", "leaselib", "cron", "sqlite:///jobs.db", database, "--tz=UTC", LOGNAME=user)
+@pytest.fixture
+def start_crontab(start_python):
+    def start(database="shop", **variables):
+        file = Path(f"{database}.crontab")
+        if not file.exists():
+            file.write_text(f"DB={database}\n# leaselib: catch_up=0\n@yearly /bin/backup $DB")
+        variables = {"LOGNAME": "alice", "HOME": "/home/alice", **variables}
+        return start_python("-m", "leaselib", "cron", "sqlite:///jobs.db", file, "--tz=UTC", **variables)
 
-    start("alice", "shop")
+    return start
+
+
+def wait_for_registration():
     with closing(SQLiteStore("jobs.db")) as store:
-        until(store.jobs, "the first instance has registered its job")
-    warning = next(line for line in start(user, database).stderr if "WARNING" in line)
-    assert f"'crontab.{user}." in warning
+        until(lambda: any(instance.jobs for instance in store.instances()), "an instance has registered its job")
+
+
+@pytest.mark.release
+def test_same_line_with_other_variables_is_reported(start_crontab):
+    start_crontab("shop")
+    wait_for_registration()
+    warning = next(line for line in start_crontab("blog").stderr if "WARNING" in line)
+    assert "'crontab.alice." in warning
     assert "its own namespace" in warning
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("variables", "cause"), [({"LOGNAME": "bob"}, "user 'alice'"), ({"HOME": "/"}, "another HOME")]
+)
+def test_same_line_of_another_owner_is_refused(start_crontab, variables, cause):
+    first = start_crontab()
+    wait_for_registration()
+    second = start_crontab(**variables)
+    [error] = second.communicate(timeout=30)[1].splitlines()
+    assert (first.poll(), second.returncode) == (None, 2)
+    assert cause in error
+    assert "?namespace=" in error
+
+
+@pytest.mark.release
+def test_one_of_two_owners_that_start_together_is_refused(start_crontab):
+    instances = [start_crontab(), start_crontab(LOGNAME="bob")]
+    until(lambda: any(instance.poll() for instance in instances), "one has exited", 40)
+    assert {instance.poll() for instance in instances} == {None, 2}
 
 
 @pytest.mark.parametrize(
