@@ -2,7 +2,8 @@
 
 The backups have free threads and reach the store. So within two heartbeats of the end of the lease, the run's next
 attempt or a newer run must start. But if a slot became due between the end of the lease and the start of the
-backups, the rule for a start applies: they must leave the run, and a newer run must replace it.
+backups, the rule for a start applies: they must leave the run, and a newer run must replace it. In half of
+those incidents, an operator then pauses the job until its next slot, which must not start the run either.
 
 A slot that became due during the lease permits either result. See `tests/lease_rules/test_exceptions.py`.
 
@@ -200,7 +201,7 @@ class Trial(World):
         lease_end_ms = round(stored.lease_end.timestamp() * 1000)
         latest_at_start_ms = present_ms - present_ms % plan.gap_ms
         if latest_at_start_ms > lease_end_ms:
-            yield from self._check_rule_for_a_start(run, latest_at_start_ms + plan.gap_ms)
+            yield from self._check_rule_for_a_start(run, present_ms, latest_at_start_ms + plan.gap_ms)
             return
 
         heartbeat_ms = job_options(plan.options).heartbeat_ms
@@ -212,9 +213,15 @@ class Trial(World):
         if not (is_taken_over or is_replaced):
             yield f"had no runner {(bound_ms - lease_end_ms) / 1000:g} s after the end of its lease"
 
-    def _check_rule_for_a_start(self, run, next_slot_ms):
+    def _check_rule_for_a_start(self, run, present_ms, next_slot_ms):
         plan = self.plan
-        jitter_ms = job_options(plan.options).jitter(plan.gap_ms)
+        options = job_options(plan.options)
+        jitter_ms = options.jitter(plan.gap_ms)
+        # A pause also skips a slot that may be in its jitter, and such a slot replaces no run. So wait for that time.
+        pause_ms = max(present_ms, next_slot_ms - plan.gap_ms + options.max_jitter_ms) + 1_000
+        if Random(self.seed).getrandbits(1) and self.now_ms <= pause_ms < next_slot_ms:
+            self._advance_to(pause_ms)
+            self.store.pause("job", until=from_ms(next_slot_ms))
         self._advance_to(next_slot_ms + jitter_ms + ROUND_TRIPS * 2 * plan.one_way_ms)
         stored = self.run(run.slot_ms)
         if stored.attempt > run.attempt:
