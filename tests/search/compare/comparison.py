@@ -55,6 +55,8 @@ SEARCHES = {
     "deploys": Search("tests.search.deploys.trial", "deploys", 20),
     "extra_runs": Search("tests.search.deploys.extra_runs", "deploys --extra-runs", 24),
     "lagging": Search("tests.search.deploys.lagging", "deploys --lagging", 24),
+    "overlap_changes": Search("tests.search.deploys.overlap_changes", "deploys --overlap-changes", 6),
+    "repairs": Search("tests.search.deploys.repairs", "deploys --repairs", 8),
     "takeovers": Search("tests.search.deploys.takeovers", "deploys --takeovers", 36),
     "workdays": Search("tests.search.workdays.program", "workdays", 9, (*range(0, 8_000, 1_000), 500), batch_size=1),
 }

@@ -169,6 +169,30 @@ def test_rename_is_no_difference_but_a_planted_change_is(checkout, seed):
 @pytest.mark.release
 @pytest.mark.system
 @pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("search", "pattern", "replacement"),
+    [
+        ("overlap_changes", r'if request\.overlap == "skip" and \(live_run', "if False and (live_run"),
+        ("repairs", r'if job\.rule == "succeeded-since"\]\)', "if False])"),
+        ("repairs", r"self\._dismiss\(\[job\.plan\]\)", "pass"),
+        ("repairs", r"return cover_all_before\(state, done_until_ms\(run\)\)", "return {}"),
+    ],
+    ids=[
+        "takeover ignores overlap",
+        "no dismissal at the start",
+        "no dismissal at the end",
+        "no dismissal by a runner",
+    ],
+)
+def test_default_seeds_reach_a_rare_decision(checkout, search, pattern, replacement):
+    edit(checkout / "leaselib", pattern, replacement)
+    exit_code, output = compare(checkout, f"HEAD --search {search}")
+    assert (exit_code, f"of {search} differs" in output) == (1, True), output
+
+
+@pytest.mark.release
+@pytest.mark.system
+@pytest.mark.timeout(600)
 def test_trees_that_cannot_be_compared_are_reported(checkout):
     def assert_error(arguments, message):
         exit_code, output = compare(checkout, arguments)

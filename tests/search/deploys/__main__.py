@@ -4,7 +4,7 @@ import argparse
 import logging
 import pprint
 
-from tests.search.deploys import extra_runs, lagging, takeovers
+from tests.search.deploys import extra_runs, lagging, overlap_changes, repairs, takeovers
 from tests.search.deploys.trial import run_seed
 from tests.support.harness import START_MS
 
@@ -17,6 +17,8 @@ def main():
     for flag, module, subject in (
         ("--extra-runs", extra_runs, "an extra run that is handed over or taken over"),
         ("--lagging", lagging, "an instance that lags behind"),
+        ("--overlap-changes", overlap_changes, "a deploy that forbids overlaps"),
+        ("--repairs", repairs, "a repair after a downtime"),
         ("--takeovers", takeovers, "a runner that is killed, frozen or stopped"),
     ):
         help_text = f"Play the incidents of {subject}."
