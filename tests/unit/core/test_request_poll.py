@@ -4,8 +4,9 @@ import pytest
 
 from leaselib._core import Timing
 from leaselib._core.jobs import request_poll
+from leaselib._model.entries import ActionRecord, EntryKind
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._model.requests import PutEntry, UpdateJobMetadata
 from tests.support.core_scenarios import hourly, without_catch_up
 from tests.support.harness import Work, World
 
@@ -46,3 +47,19 @@ def test_busy_instance_reads_a_page_per_round_and_reloads_only_a_short_queue(wor
     world.requests.clear()
     world.advance(4 * POLL_MS)
     assert (sorted(pages(world)), len(world.sent("states"))) == (offsets, reloads)
+
+
+def test_manual_run_does_not_wait_for_the_poll_to_page_through_queued_reruns(monkeypatch):
+    """The caller's entry in the audit log makes the instance load the job."""
+    monkeypatch.setattr(request_poll, "PAGE_SIZE", 2)  # 100 pages stand for 50,000 jobs.
+    world = World()
+    queued = RunRequest(QUEUED_DEADLINE_MS, rerun_of_ms=0).to_json()
+    for number in range(200):
+        world.store.send_request(UpdateJobMetadata.of(f"a:{number}", {"request:id": queued}))
+    a = world.instance(without_catch_up(every=3_600))
+    world.advance(4_000)
+    world.store.send_request(PutEntry(EntryKind.AUDIT, "entry", ActionRecord("job", "run", "ann").encode()))
+    request = RunRequest(world.store_ms + 30_000)
+    world.store.send_request(UpdateJobMetadata.of("job", {"request:id": request.to_json()}))
+    world.advance(30_000)
+    assert a.summary("start") == [("start", "manual")]
