@@ -15,14 +15,22 @@ def site():
         yield site
 
 
-def test_first_attempt_does_its_work_although_the_job_cannot_be_read(site):
+@pytest.mark.parametrize("is_takeover", [False, True])
+def test_only_a_first_attempt_does_its_work_although_the_job_cannot_be_read(site, is_takeover):
     def remind_during_an_outage(ctx, text):
-        with mock.patch.object(site.store, "job_states", side_effect=StoreError("Unreachable.", transient=True)):
+        if is_takeover and ctx.attempt == 1:
+            site.simulation.kill()
+            ctx.check()
+        with mock.patch.object(site.store, "job_states", failing_read):
             site.remind(ctx, text)
 
+    failing_read = mock.Mock(side_effect=StoreError("Unreachable.", transient=True))
     site.scheduler.handler("other")(remind_during_an_outage)
-    site.play(handler="other", minutes=5)
-    assert (site.sent, site.runs()) == (["tea"], [("success", 1)])
+    site.play(handler="other", minutes=2)
+    site.simulation.start()
+    site.simulation.advance(minutes=3)
+    assert failing_read.called == is_takeover
+    assert (site.sent, site.runs()) == (([], [("failed", 2)]) if is_takeover else (["tea"], [("success", 1)]))
 
 
 def test_takeover_of_a_later_try_does_the_work_without_using_up_a_try(site):

@@ -90,9 +90,13 @@ def test_stopping_instance_does_not_give_up_a_job_that_has_become_late():
 
 def test_job_that_is_locked_at_first_starts_after_a_later_poll():
     world, instance = idle_worker()
-    world.inject(Delivery(error=locked(), affects=lambda request: request.kind == "states"), times=1)
+    fail_requests(world, locked(), lambda request: request.kind == "states")
     enqueue(world, instance)
     world.advance(2_000)
+    assert (instance.summary(), len(instance.warnings)) == ([], 1)
+    assert "cannot be loaded: lock timeout" in instance.warnings[0]
+    world.restore()
+    world.advance(10_000)
     assert instance.summary() == [("start", "scheduled")]
 
 
