@@ -12,8 +12,8 @@ from leaselib.testing import Simulation
 class FailedMails:
     """Three mails that have failed, and whose cause has been fixed."""
 
-    def __init__(self, simulation, scheduler):
-        self.simulation, self.scheduler = simulation, scheduler
+    def __init__(self, simulation):
+        self.simulation = simulation
         self.names, self.sent = [], []
         self.is_broken = True
 
@@ -31,7 +31,7 @@ class FailedMails:
 @pytest.fixture
 def mails():
     scheduler = Scheduler("memory://")
-    mails = FailedMails(Simulation(scheduler, raise_errors=False), scheduler)
+    mails = FailedMails(Simulation(scheduler, raise_errors=False))
     scheduler.handler("mail")(mails.mail)
     with mails.simulation:
         mails.names += [scheduler.enqueue("mail", kwargs={"user": user}) for user in range(3)]
@@ -40,30 +40,26 @@ def mails():
         yield mails
 
 
-def pause(mails, scope, **options):
-    if scope == "handler":
-        mails.scheduler.pause(handler="mail", **options)
-    else:
-        for name in mails.names:
-            mails.scheduler.pause(name, **options)
+def targets(mails, scope):
+    """Return the arguments for each call of `pause` or `resume`."""
+    return {"all": [{}], "handler": [{"handler": "mail"}], "job": [{"job": name} for name in mails.names]}[scope]
 
 
-@pytest.mark.parametrize("scope", ["handler", "job"])
+@pytest.mark.parametrize("scope", ["all", "handler", "job"])
 def test_reruns_start_at_the_resume(mails, scope):
-    pause(mails, scope)
+    for target in targets(mails, scope):
+        mails.simulation.store.pause(**target)
     mails.queue_reruns()
-    if scope == "handler":
-        mails.scheduler.resume(handler="mail")
-    else:
-        for name in mails.names:
-            mails.scheduler.resume(name)
+    for target in targets(mails, scope):
+        mails.simulation.store.resume(**target)
     mails.simulation.advance(seconds=1)
     assert sorted(mails.sent) == [0, 1, 2]
 
 
-@pytest.mark.parametrize("scope", ["handler", "job"])
+@pytest.mark.parametrize("scope", ["all", "handler", "job"])
 def test_reruns_start_when_the_pause_runs_out(mails, scope):
-    pause(mails, scope, until=mails.simulation.now + timedelta(hours=3))
+    for target in targets(mails, scope):
+        mails.simulation.store.pause(**target, until=mails.simulation.now + timedelta(hours=3))
     mails.queue_reruns()
     mails.simulation.advance(hours=2, minutes=59)
     assert mails.sent == []
