@@ -128,13 +128,6 @@ def test_waiting_job_that_gets_a_new_time_needs_no_attention(site):
     assert (site.calls, site.sent) == ([1, 40], ["tea"])
 
 
-def test_cancelling_an_extra_run_leaves_the_waiting_try(site):
-    site.play(fail, lambda ctx: (site.store.cancel(JOB), fail(ctx)), minutes=5)
-    site.command("run", JOB, "--detach")
-    site.simulation.advance(minutes=10)
-    assert (site.calls, site.sent) == ([1, 5, 11], ["tea"])
-
-
 def test_purge_leaves_the_waiting_try(site):
     site.play(fail, fail, fail, minutes=5)
     site.store.purge(JOB)

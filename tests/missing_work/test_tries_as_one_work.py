@@ -233,14 +233,34 @@ def test_cancel_finds_the_running_try(number, stage, capsys):
 
 
 @each_try
-@pytest.mark.parametrize(("words", "exit_code"), [([], 0), (["--json"], 0), ([OWN_TIME], 1)])
-def test_cancel_says_when_a_waiting_reminder_will_run(number, words, exit_code, capsys):
-    exit_codes = []
-    reminder("waiting", number, lambda site: exit_codes.append(site.command("cancel", JOB, *words)))
-    warning = capsys.readouterr().err
-    assert exit_codes == [exit_code]
-    assert f"due at {time_of_try(number)}, and will still run" in warning
-    assert f"`leaselib delete sqlite:///unused.db {JOB}`" in warning
+@pytest.mark.parametrize("words", [[], ["--json"], [OWN_TIME]])
+def test_cancel_deletes_a_waiting_reminder(number, words, capsys):
+    site = Site()
+    with site.simulation:
+        site.play(fail, fail, minutes=MINUTE_OF_TRY[number] - 0.5)
+        assert site.command("cancel", JOB, *words, "--actor", "ann", "--reason", "sold out") == 0
+        output = capsys.readouterr().out
+        site.repair()
+        (entry,) = site.store.audit_log()
+        assert (site.sent, site.store.get_job(JOB)) == ([], None)
+    assert json.loads(output)["withdrawn"] if "--json" in words else "It will not run" in output
+    assert (entry.job, entry.action, entry.actor, entry.reason) == (JOB, "delete", "ann", "sold out")
+
+
+@pytest.mark.parametrize(("denied", "status", "sent"), [(None, 200, []), ("delete", 409, ["tea"])])
+def test_cancel_button_of_a_try_that_has_failed_needs_the_permission_to_delete(denied, status, sent):
+    site, forms = Site(), []
+    app = dashboard(site.store, authorize=lambda environ, action, job: action != denied and "ann")
+
+    def open_page_and_fail(ctx):
+        forms.append(hidden_fields(fetch(app, f"/run?job={JOB}&slot={to_ms(ctx.slot)}").body, "cancel"))
+        fail(ctx)
+
+    with site.simulation:
+        site.play(open_page_and_fail, minutes=5)
+        assert fetch(app, "/act", forms[0]).status == status
+        site.simulation.advance(minutes=60)
+    assert site.sent == sent
 
 
 @pytest.mark.parametrize(("action", "sent"), [("rerun", ["tea"]), ("dismiss_failure", [])])

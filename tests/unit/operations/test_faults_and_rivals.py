@@ -90,7 +90,7 @@ def test_repeated_cancellation_succeeds_only_once_the_replicas_have_caught_up(sc
         if ping.write:
             raise StoreError("No replica has confirmed the write.", transient=True)
 
-    scripted.put("job", LATER)
+    scripted.put("job", Every(hours=1))
     scripted.store.wait_replicas = 1
     assert scripted.store.cancel("job") == []
     scripted.store.before(Ping, time_out, times=ALWAYS)

@@ -13,7 +13,7 @@ from tests.search.workdays.clients import Clients
 from tests.search.workdays.plan import HEARTBEAT_MS, LEASE_MS, Definition
 from tests.search.workdays.program import CALM_MS, INSTANCE_LATENCY_S, ErrorLog, HandlerError
 from tests.search.workdays.reminders.plan import DAY_MS, DELAY_MS, TRIES, make_reminder_plan
-from tests.search.workdays.world import World, from_ms, now_ms, sleep_ms, to_ms, wait_until
+from tests.search.workdays.world import World, from_ms, now_ms, sleep_ms, wait_until
 from tests.support import virtual_threads
 from tests.support.deliberate_bug import install_deliberate_bug
 from tests.support.virtual_threads import KERNEL
@@ -84,7 +84,7 @@ class Site:
                 ctx.sleep(0.3)
                 world.reach("failure", ctx.job)
                 sleep_ms(1)
-                raise HandlerError(f"<{ctx.job} {to_ms(ctx.slot)}>")
+                raise HandlerError(f"<{ctx.job} {ctx._handle.record.slot_ms}>")  # All tries have one `ctx.slot`.
             ctx.sleep(1)
             world.log("sent", job=ctx.job, token=ctx.token, time_ms=time_ms)
             world.reach("sent", ctx.job)

@@ -1,0 +1,80 @@
+"""Recognize a one-off that is waiting for its time or for a later try, and change the time of one in code.
+
+`cancel` *withdraws* such a job, so that it does not run. A stored one-off is deleted. One that is defined in code would
+come back at the next start, so it gets an override instead. That override ends when the code has another schedule.
+"""
+
+from __future__ import annotations
+
+from leaselib._model import later_tries, registry
+from leaselib._model.metadata import MetadataChanges, ScheduleOverride
+from leaselib._model.records import JobState
+from leaselib._model.slots import is_waiting_one_off, read_schedule, schedule_of
+from leaselib._operations.action import Action
+from leaselib._operations.storage import Storage
+from leaselib._operations.updates import Change, update_job
+from leaselib._util.clock import from_ms
+from leaselib.schedules import At
+
+
+def waiting_slot_ms(store: Storage, state: JobState, now_ms: int) -> int | None:
+    """Return the slot for which a one-off is waiting, whether it is stored or in code. Return None for other jobs."""
+    facts = state.facts
+    if facts.is_stored:
+        return facts.due_ms if is_waiting_one_off(state) else None
+    in_code = _schedule_in_code(store, state)
+    schedule = read_schedule(facts.override_schedule or in_code)
+    if not isinstance(read_schedule(in_code), At) or not isinstance(schedule, At):
+        return None
+    # A job has no due time until an instance has registered it.
+    return schedule.slot_ms if schedule.slot_ms > now_ms or schedule.slot_ms == facts.due_ms else None
+
+
+def _schedule_in_code(store: Storage, state: JobState) -> str | None:
+    """Prefer the schedule in this process, which may have yet to be registered."""
+    job = store._local_jobs.get(state.job)
+    return registry.schedule_in_code(state.metadata) if job is None else job.schedule.describe()
+
+
+def names_waiting_one_off(store: Storage, state: JobState, slot_ms: int | None, now_ms: int) -> bool:
+    """Return whether a job is a waiting one-off, and the slot, if any, selects that and no unfinished run."""
+    waiting_ms = waiting_slot_ms(store, state, now_ms)
+    # A try does not count while the run that stored it is unfinished. Cancelling that run withdraws the try.
+    if waiting_ms is None or any(later_tries.has_next_try(state, run.slot_ms) for run in state.unfinished):
+        return False
+    if slot_ms is None:
+        return True
+    if any(later_tries.is_named_by(run, slot_ms) for run in state.unfinished):
+        return False
+    schedule = schedule_of(state)
+    is_its_time = isinstance(schedule, At) and schedule.slot_ms == slot_ms
+    return is_its_time or slot_ms == waiting_ms or later_tries.has_next_try(state, slot_ms)
+
+
+class OneOffsInCode(Action):
+    """Overrides the time of a one-off in code. Each method returns False if the job is no longer waiting."""
+
+    def withdraw(self, job: str) -> bool:
+        """Give the job a time before the start of its override. The store refuses such a slot."""
+        return self._override(job, offset_ms=-1)
+
+    def _override(self, job: str, offset_ms: int) -> bool:
+        record = self._record(job, "reschedule")
+
+        def plan(state: JobState, now_ms: int) -> Change | None:
+            nonlocal record
+            waiting_ms = waiting_slot_ms(self._store, state, now_ms)
+            if waiting_ms is None or state.facts.is_stored:
+                return None
+            slot_ms = now_ms + offset_ms
+            override = ScheduleOverride(At(from_ms(slot_ms)).describe(), now_ms, self._actor, self._reason)
+            record = record._replace(schedule=override.schedule, previous=At(from_ms(waiting_ms)).describe())
+            changes: MetadataChanges = {"schedule": list(override), "overrides": _schedule_in_code(self._store, state)}
+            if state.facts.due_ms is not None:
+                changes["due"] = slot_ms if slot_ms > now_ms else None
+            return Change(changes, state.facts.expected("version", "since", "due", "schedule"))
+
+        is_changed = update_job(self._store, job, plan, timeout=self._timeout)
+        if is_changed:
+            self._audit(record)
+        return is_changed
