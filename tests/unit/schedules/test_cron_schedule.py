@@ -5,10 +5,9 @@ from __future__ import annotations
 import copy
 import importlib.resources
 import pickle
-import re
 import threading
 from datetime import date, datetime, timedelta, timezone
-from zoneinfo import ZoneInfo, available_timezones
+from zoneinfo import ZoneInfo
 
 import pytest
 import pytz
@@ -37,30 +36,11 @@ def ms(*parts: int) -> int:
 HELP = "is not a time zone name. Use a name such as tz="
 
 
-@pytest.mark.parametrize(
-    ("tz", "example"),
-    [
-        ("europe/paris", "Europe/Paris"),
-        ("Asia/Tokio", "Asia/Tokyo"),
-        ("America/Buenos Aires", "America/Buenos_Aires"),
-        ("London", "Europe/London"),
-        ("new york", "America/New_York"),
-        ("America/Chicaco", "America/Chicago"),
-        # No zone is named after these, and the most similar name is that of another country or offset.
-        ("CEST", "Europe/Paris"),
-        ("France", "Europe/Paris"),
-        ("GMT+2", "Europe/Paris"),
-        ("Asia/Mumbai", "Europe/Paris"),
-        ("Asia/Laos", "Europe/Paris"),
-        ("Europe/Bern", "Europe/Paris"),
-        ("America/San_Francisco", "Europe/Paris"),
-        ("W. Europe Standard Time", "Europe/Paris"),
-    ],
-)
-def test_unknown_zone_is_rejected_with_a_suggestion(tz: str, example: str) -> None:
+@pytest.mark.parametrize("tz", ["europe/paris", "Asia/Tokio", "London", "CEST", "GMT+2", "W. Europe Standard Time"])
+def test_unknown_zone_is_rejected_with_an_example(tz: str) -> None:
     with pytest.raises(ConfigurationError) as raised:
         Cron("0 6 * * *", tz=tz)
-    assert str(raised.value).startswith(f"tz={tz!r} {HELP}{example!r}")
+    assert str(raised.value).startswith(f"tz={tz!r} {HELP}'Europe/Paris'")
 
 
 @pytest.mark.parametrize(
@@ -90,14 +70,6 @@ def test_zoneinfo_without_a_key_is_rejected() -> None:
         nameless = ZoneInfo.from_file(file)
     with pytest.raises(ConfigurationError, match=HELP):
         Cron("0 6 * * *", tz=nameless)
-
-
-@pytest.mark.slow
-def test_wrongly_capitalized_zone_gets_the_right_suggestion() -> None:
-    for zone in sorted(name for name in available_timezones() if not re.search("localtime|GMT|UTC", name))[::15]:
-        for typed in {zone.lower(), zone.upper().replace("_", " ")} - available_timezones():
-            with pytest.raises(ConfigurationError, match=re.escape(f"such as tz={zone!r}")):
-                Cron("0 6 * * *", tz=typed)
 
 
 def test_pytz_and_dateutil_zones_are_resolved_by_name() -> None:

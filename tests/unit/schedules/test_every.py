@@ -98,13 +98,13 @@ def test_error_repeats_invalid_keywords(keywords: dict[str, float], written: str
 
 @pytest.mark.release
 @pytest.mark.filterwarnings("ignore:The 'generic' unit")  # numpy 2.5 warns of timedelta64(300)
-def test_numpy_numbers_and_durations_are_accepted() -> None:
+def test_numpy_numbers_are_accepted_and_its_durations_are_refused() -> None:
     """NumPy treats timedelta64 as an integer whatever its unit, so it needs special handling."""
     np = pytest.importorskip("numpy")
-    for interval in (np.int64(300), np.float32(300), np.timedelta64(5, "m"), np.timedelta64(300 * 10**9, "ns")):
+    for interval in (np.int64(300), np.float32(300)):
         assert Every(interval) == Every(300)
     assert Every(minutes=np.uint8(5)) == Every(300)
-    for interval in (np.timedelta64(300), np.timedelta64(1, "M"), np.timedelta64("NaT"), np.True_, np.array([300])):
+    for interval in (np.timedelta64(300), np.timedelta64(300 * 10**9, "ns"), np.True_, np.array([300])):
         with pytest.raises(ConfigurationError, match="is not a valid interval"):
             Every(interval)
     with pytest.raises(ConfigurationError, match="is not a valid interval"):

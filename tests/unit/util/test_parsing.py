@@ -21,7 +21,6 @@ DURATIONS = {
     "5min": 300,
     "5 min": 300,
     "5\N{NO-BREAK SPACE}min": 300,
-    "\N{FULLWIDTH DIGIT FIVE}min": 300,
     "1h30min": 5400,
     "1H30M": 5400,
     "1 hour 30 mins": 5400,
@@ -153,3 +152,9 @@ def test_three_decimals_are_not_read_as_a_whole_number():
 def test_iso_duration_in_years_is_refused():
     with pytest.raises(ParseError, match="years vary in length"):
         parse_duration("P1Y2D")
+
+
+@pytest.mark.parametrize("text", ["1,000", "1.000", "1.000 ", "1 000", "1'000", "1,000,000", "1.000.000"])
+def test_integer_with_a_thousands_separator_is_never_read_as_a_small_number(text):
+    with pytest.raises(ParseError):
+        parse_int(text)

@@ -48,8 +48,6 @@ def advice_for(call: Callable[[Any], object], value: object) -> str:
 @pytest.mark.parametrize(
     ("call", "refused", "pattern"),
     [
-        *((option("max_workers"), text, WRITE) for text in ("1,000", "1.000", "1,500", "1 000", "1'000")),
-        (option("max_attempts"), "1,000,000", WRITE),
         (option("jitter"), "1,000", WRITE),
         (lambda text: Every(seconds=text), "1,500", WRITE),
         (option("lease"), "1:30", AS_IN),
