@@ -6,6 +6,9 @@ import pytest
 
 from leaselib import StoreError
 from leaselib._model import requests
+from leaselib._operations.bulk import BulkActions
+from leaselib._operations.dismissing import Dismissing
+from leaselib._operations.selection import Selection
 from leaselib.cli._commands import check
 from leaselib.stores import ERROR
 from leaselib.stores.redis import _reclaim
@@ -56,6 +59,20 @@ def test_failed_jobs_are_named_and_deleted_only_until_there_is_room(server, stor
     kept = find(store, "all")
     assert 0 < len(kept) < len(failed)
     assert named_jobs(caplog) + kept == failed
+
+
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_full_server_accepts_a_dismissal(server, store, in_bulk):
+    add_expired_jobs(store, ["dismissed", "kept"], "failed")
+    for job in ("dismissed", "kept"):
+        update(store, job, expires=None)
+    server.client().config_set("maxmemory", "1")
+    operator = {"actor": "ann", "reason": "", "timeout": 10}
+    if in_bulk:
+        BulkActions(store, **operator).dismiss(Selection(state="failures", prefix="dis")).raise_errors("dismiss")
+    else:
+        assert Dismissing(store, **operator).dismiss_failures("dismissed") == 1
+    assert find(store, "failed") == ["kept"]
 
 
 @pytest.mark.slow

@@ -78,14 +78,12 @@ def test_missing_work_that_a_deletion_has_named_is_not_named_again(scripted, cap
 @pytest.mark.parametrize(
     "changes", [{}, {"retention": 0}, {"stored": StoredDefinition("remind", "Unknown()", {}, {}).encode()}]
 )
-def test_failed_rerun_does_not_extend_the_grace_of_missing_work(scripted, caplog, changes):
+def test_job_whose_rerun_has_failed_too_does_not_expire(scripted, caplog, changes):
     put_expired(scripted, status="failed", **changes)
     scripted.set_time(29 * 24)
     scripted.rerun("job", START, "failed")
-    assert expire(scripted) == ["job"]
-    scripted.set_time(31 * 24)
-    assert expire(scripted) == []
-    assert "deleted with its missing work" in caplog.text
+    scripted.set_time(365 * 24)
+    assert (expire(scripted), caplog.messages) == (["job"], [])
 
 
 def test_job_that_gets_a_new_time_during_the_scan_gets_no_expiry(scripted):
