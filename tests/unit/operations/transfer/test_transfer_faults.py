@@ -8,6 +8,8 @@ from leaselib import At, Every, MemoryStore, StoreError, overview
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, Pause
 from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import GetRun, ListRuns, PutEntry
+from leaselib._operations.repair.plan import plan_repair
+from leaselib._operations.selection import Selection
 from leaselib._operations.transfer import exporting, importing
 from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.exporting import ExportResult, export_lines, job_item
@@ -189,3 +191,22 @@ def test_older_file_does_not_restore_a_lost_slot_that_its_rerun_has_repaired(scr
     item = JobItem("job", runs=(RunItem(to_ms(START), "success", rerun_of_ms=M),), lost=ranges)
     assert load(scripted.store, encode_line(item)).imported == 1
     assert '"lost"' not in export(scripted.store)
+
+
+@pytest.mark.parametrize(("ignores_slot", "calls"), [(True, 1), (None, 3)])
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_repair_has_the_same_plan_after_each_move(scripted, ignores_slot, calls, is_lost):
+    scripted.register("job")
+    scripted.update("job", ignores_slot=ignores_slot)
+    for hour in range(3):
+        scripted.set_time(hour)
+        if not is_lost:
+            scripted.run("job", "failed")
+    if is_lost:
+        lost_range = [to_ms(START), to_ms(START + 2 * HOUR), "missed", 3, "every 1 h"]
+        scripted.update("job", lost=[lost_range], lost_at=scripted.wall_ms())
+    first, second = MemoryStore(clock=scripted), MemoryStore(clock=scripted)
+    load(first, export(scripted.store))
+    load(second, export(first))
+    for store in (scripted.store, first, second):
+        assert [plan.calls for plan in plan_repair(store, Selection(state="missing"), 10).jobs] == [calls]
