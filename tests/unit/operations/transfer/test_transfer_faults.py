@@ -1,13 +1,14 @@
 """Exports and imports of unusual jobs, and on a store that fails."""
 
 import json
+from contextlib import nullcontext
 
 import pytest
 
 from leaselib import At, Every, MemoryStore, StoreError, overview
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, Pause
 from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import GetRun, ListRuns, PutEntry
+from leaselib._model.requests import GetJobStates, GetRun, ListRuns, PutEntry
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._operations.transfer import exporting, importing
@@ -210,3 +211,30 @@ def test_repair_has_the_same_plan_after_each_move(scripted, ignores_slot, calls,
     load(second, export(first))
     for store in (scripted.store, first, second):
         assert [plan.calls for plan in plan_repair(store, Selection(state="missing"), 10).jobs] == [calls]
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+@pytest.mark.parametrize("stalls_in_a_batch", [False, True])
+def test_stalled_import_stops_only_if_another_has_continued(scripted, monkeypatch, is_overtaken, stalls_in_a_batch):
+    monkeypatch.setattr(importing, "JOBS_PER_QUERY", 1)
+    old = MemoryStore(clock=scripted)
+    for name in "abc":
+        old.put_job(name, "remind", At(START + 9 * HOUR))
+    text, store = export(old), scripted.store
+
+    def stall(*_):
+        scripted.set_time(1)
+        if is_overtaken:
+            load(store, text)
+            store.delete_job("c")
+
+    def stall_after_the_first_job(count):
+        if count == 1 and not stalls_in_a_batch:
+            stall()
+
+    if stalls_in_a_batch:
+        store.before(GetJobStates, stall)
+    with pytest.raises(StoreError, match="was stalled") if is_overtaken else nullcontext():
+        load(store, text, progress=stall_after_the_first_job)
+    load(store, text)
+    assert store.jobs() == (["a", "b"] if is_overtaken else ["a", "b", "c"])
