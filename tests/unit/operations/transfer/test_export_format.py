@@ -64,6 +64,7 @@ runs = st.builds(
     definition=st.none() | definitions,
     expired_attempts=st.integers(1, 3),
     result=st.sampled_from([None, "false", '{"cursor":7}']),
+    result_error=st.none(),  # Only a success has one.
 )
 jobs = st.builds(
     JobItem,
