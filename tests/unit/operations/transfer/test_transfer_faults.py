@@ -5,7 +5,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from leaselib import At, Every, MemoryStore, StoreError, overview
+from leaselib import At, Every, MemoryStore, Scheduler, StoreError, overview
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, Pause
 from leaselib._model.records import ClaimRequest
 from leaselib._model.requests import GetJobStates, GetRun, ListRuns, PutEntry
@@ -17,6 +17,7 @@ from leaselib._operations.transfer.exporting import ExportResult, export_lines, 
 from leaselib._operations.transfer.items import JobItem, RunItem
 from leaselib._operations.transfer.restoring import is_restored, plan_restore
 from leaselib._util.clock import to_ms
+from leaselib.testing import Simulation
 from tests.support import incidents, stored_runs
 from tests.support.core_scenarios import SLOT_MS
 from tests.support.harness import Work
@@ -238,3 +239,22 @@ def test_stalled_import_stops_only_if_another_has_continued(scripted, monkeypatc
         load(store, text, progress=stall_after_the_first_job)
     load(store, text)
     assert store.jobs() == (["a", "b"] if is_overtaken else ["a", "b", "c"])
+
+
+@pytest.mark.parametrize(("new_hour", "calls"), [(1, []), (2, ["launch"])])
+def test_cancelled_one_off_in_code_runs_after_a_move_only_if_it_gets_another_time(new_hour, calls):
+    def program(hour):
+        scheduler = Scheduler("memory://")
+        scheduler.add(lambda: made.append("launch"), At(START + hour * HOUR), name="launch")
+        return scheduler
+
+    made = []
+    with Simulation(program(1), at=START) as old:
+        old.advance(minutes=1)
+        old.store.cancel("launch")
+        text = export(old.store)
+    with Simulation(program(new_hour), at=START + HOUR / 2, instances=0) as new:
+        assert load(new.store, text).imported == 1
+        new.start()
+        new.advance(hours=3)
+    assert made == calls
