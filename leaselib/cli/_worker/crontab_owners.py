@@ -39,38 +39,38 @@ def function_name(job: CrontabJob) -> str:
     return name if home is None else f"{name}-{hashlib.sha256(os.fsencode(home)).hexdigest()[:8]}"
 
 
-def run_unless_shared(scheduler: Scheduler) -> None:
-    """Call `run_forever()`, or raise ConfigurationError if an earlier instance has a job for another owner."""
-    check = _OwnerCheck(scheduler)
-    check.look(is_started=False)
-    if check.conflict is None:
-        threads.spawn("crontab-owners", check.watch)
-        scheduler.run_forever()
-    if check.conflict is not None:
-        raise ConfigurationError(check.conflict)
-
-
-class _OwnerCheck:
-    """Compares this instance's jobs with those of each earlier instance, once."""
+class OwnerCheck:
+    """Compares a scheduler's jobs with those of each earlier instance, once."""
 
     def __init__(self, scheduler: Scheduler) -> None:
-        self.conflict: str | None = None
+        self._conflict: str | None = None
         self._scheduler = scheduler
         self._compared: set[str] = set()
 
-    def watch(self) -> None:
-        """Stop the scheduler at a conflict. The first look misses one if both start together, or the store is down."""
+    def begin(self) -> None:
+        """Check before the scheduler starts, and go on checking in the background."""
+        self._check(is_started=False)
+        self.raise_conflict()
+        threads.spawn("crontab-owners", self._watch)
+
+    def raise_conflict(self) -> None:
+        """Raise ConfigurationError if an earlier instance has one of the jobs for another owner."""
+        if self._conflict is not None:
+            raise ConfigurationError(self._conflict)
+
+    def _watch(self) -> None:
+        """Stop the scheduler at a conflict. `begin` misses one if both start together, or if the store is down."""
         delay_s = FIRST_DELAY_S
-        while self.conflict is None:
+        while self._conflict is None:
             clock.sleep(delay_s)
             if not self._scheduler._internals.is_started():
                 return
-            self.look(is_started=True)
+            self._check(is_started=True)
             delay_s = min(2 * delay_s, MAX_DELAY_S)
         self._scheduler.stop()
 
-    def look(self, *, is_started: bool) -> None:
-        """Set `conflict` if there is one."""
+    def _check(self, *, is_started: bool) -> None:
+        """Record a conflict if there is one."""
         with suppress(StoreError):  # The scheduler reports the store's problems.
             instances = self._scheduler.store.instances(timeout=CHECK_TIMEOUT_S)
             earlier = sorted((each for each in instances if each.alive), key=lambda each: (each.since, each.name))
@@ -93,7 +93,7 @@ class _OwnerCheck:
                 theirs = _FUNCTION.fullmatch(str(registration.fields().get("function"))) if registration else None
                 ours = _FUNCTION.fullmatch(f"crontab.{jobs[name].func.__qualname__}")
                 if ours and theirs and (conflict := _describe_conflict(ours.groupdict(), theirs.groupdict(), instance)):
-                    self.conflict = f"The job {name!r} already runs on instance {instance.name!r} {conflict}"
+                    self._conflict = f"The job {name!r} already runs on instance {instance.name!r} {conflict}"
                     return
         self._compared.update(each.name for each in instances if each.report and not each.report.registering)
 
