@@ -3,12 +3,10 @@
 import pytest
 
 from leaselib import At, MemoryStore, Scheduler
-from leaselib._core.planner import Start, jitter_of
 from leaselib._util.clock import from_ms
 from tests.support.harness import START_MS, World
 
 SPREAD = {"jitter": 300, "max_late": 600}
-ONE_OFF = Start(START_MS, "scheduled", following_ms=None, expires_ms=START_MS)
 
 
 @pytest.mark.parametrize(
@@ -32,4 +30,4 @@ def test_schedulers_long_jitter_does_not_hold_up_a_one_off_in_code(own, jitter_m
     scheduler = Scheduler(MemoryStore(), **SPREAD)
     scheduler.add(print, At(from_ms(START_MS)), name="job", **own)
     (job,) = scheduler._internals.application.create_jobs()
-    assert jitter_of(job.options, ONE_OFF) == jitter_ms
+    assert job.options.jitter(None) == jitter_ms
