@@ -2,13 +2,15 @@
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, nullcontext
+from unittest import mock
 
 import psycopg
 import pytest
 import sqlalchemy
 
-from leaselib import ConfigurationError, Every, Store, StoreError
+from leaselib import At, ConfigurationError, Every, Store, StoreError
 from leaselib._model.requests import GetJobStates, ListEntries, ListRuns, Ping, PutEntry, UpdateJobMetadata
+from leaselib.stores.postgres import _transactions
 from tests.support import stored_runs
 from tests.support.orm import transaction, update_jobs_with_django
 from tests.support.sql_stores import find_jobs, metadata_of, start_run
@@ -257,3 +259,43 @@ def test_text_that_looks_like_sql_is_stored_unchanged(store, app_connection, con
     store.put_job("o'clock %s", "send", Every(60), kwargs={"text": text}, connection=app_connection)
     app_connection.commit()
     assert store.get_job("o'clock %s").kwargs == {"text": text}
+
+
+def one_offs(names):
+    return [(name, "send", At("2100-01-01T00:00Z")) for name in names]
+
+
+def test_autocommit_connections_can_put_the_same_names_in_opposite_orders(server, store, app_connection):
+    """A third transaction holds the middle name until both calls wait, each after it has written its first name."""
+    store.put_jobs(one_offs(["middle"]), connection=app_connection)
+
+    def put(names):
+        with psycopg.connect(server.url(), autocommit=True) as connection:
+            return store.put_jobs(one_offs(names), connection=connection)
+
+    with ThreadPoolExecutor(2) as pool:
+        calls = [pool.submit(put, names) for names in (["a", "middle", "z"], ["z", "middle", "a"])]
+        until(lambda: len(server.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'")) == 2)
+        app_connection.rollback()
+        assert sum(call.result() for call in calls) == 3
+    assert sorted(find_jobs(store, "all")) == ["a", "middle", "z"]
+
+
+@pytest.mark.usefixtures("locked_job")
+def test_failed_batch_is_undone_as_a_whole(store, app_connection):
+    app_connection.execute("SET lock_timeout = '50ms'")
+    assert store.put_jobs(one_offs(["earlier"]), connection=app_connection) == 1
+    with pytest.raises(psycopg.errors.LockNotAvailable):
+        store.put_jobs(one_offs(["before", "job", "after"]), connection=app_connection)
+    app_connection.commit()
+    assert list(find_jobs(store, "all")) == ["earlier"]
+
+
+def test_batch_takes_one_statement_and_has_a_result_for_each_job(store, app_connection):
+    names = [f"mail:{number}" for number in range(300)]
+    store.put_jobs(one_offs(names[-1:]))
+    with mock.patch.object(_transactions, "_execute_safely", wraps=_transactions._execute_safely) as execute:
+        assert store.put_jobs(one_offs(names), connection=app_connection) == 299
+    assert execute.call_count <= 5  # Two batches, and the read and the lock of the job that existed.
+    app_connection.commit()
+    assert len(list(store.find_jobs())) == 300
