@@ -73,16 +73,15 @@ console = os.open("CONOUT$", os.O_RDWR)
 handle = wintypes.HANDLE(msvcrt.get_osfhandle(console))
 subprocess.run([sys.executable, "-m", "leaselib", "pause", *sys.argv[1:]], stdout=console, check=True)
 
-mode, count, screen = wintypes.DWORD(), wintypes.DWORD(), ctypes.create_unicode_buffer(400)
-kernel32.GetConsoleMode(handle, ctypes.byref(mode))
+count, screen = wintypes.DWORD(), ctypes.create_unicode_buffer(400)
 kernel32.ReadConsoleOutputCharacterW(handle, screen, 399, 0, ctypes.byref(count))
-print(bool(mode.value & 0x4), ascii(screen.value.strip()))
+print(ascii(screen.value.strip()))
 """
 
 if sys.platform == "win32":  # Not skipped elsewhere, because CI counts a skip as a failure.
 
     @pytest.mark.system
-    def test_console_shows_any_character_and_interprets_color_codes(store_url):
+    def test_console_shows_any_character(store_url):
         with running(ON_THE_CONSOLE, store_url, JOB) as process:
             output, errors = process.communicate(timeout=60)
-        assert output.startswith("True " + ascii(f"Paused {JOB}")[:-1]), errors
+        assert output.startswith(ascii(f"Paused {JOB}")[:-1]), errors

@@ -37,12 +37,12 @@ def message_page(title: str, message: str, job: str | None = None) -> Page:
     return Page(title=title, content=join(heading(title), empty_state(message), back_link))
 
 
-def outage_page(cause: str) -> Page:
+def outage_page() -> Page:
     """Say that the store is unavailable.
 
     If a refresh returns this page, `static/live.js` keeps the old content, and shows the text of `#outage` as an error.
     """
-    text = element("span", f"The store is unavailable. {cause}", id="outage")
+    text = element("span", "The store is unavailable. The server log has the cause.", id="outage")
     message = element("p", text, " This page retries automatically.", class_="empty")
     return Page(title="Store unavailable", content=join(heading("Store unavailable"), message))
 

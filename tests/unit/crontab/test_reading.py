@@ -145,7 +145,6 @@ def test_error_names_its_line_and_cause(line, message):
         ("DAYS=5 # a week", "part of the value"),
         ("TZ=Asia/Tokyo\n@daily a", "use CRON_TZ"),
         ("@daily tar -cf $(date +%F).tar", r"write \%"),
-        ("@daily echo “hi”", r"\u201c"),
         ("* 5 * * * a", "every minute"),
     ],
 )

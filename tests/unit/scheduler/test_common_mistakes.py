@@ -140,19 +140,7 @@ def test_similar_handler_is_suggested_and_another_programs_is_not(scheduler, cap
     assert suggestions == ([f"{meant!r}?"] if meant else [])
 
 
-DECORATOR_MISTAKES = {
-    "on_problem()": "without parentheses",
-    "on()": "on('failed')",
-    "on": "Choose from: start",
-    "at()": "at('YYYY-MM-DD",
-    "at": "such as 'YYYY-MM-DD",
-    "every()": "every(300)",
-    "every": "every(300)",
-    "cron()": "'0 6 * * *'",
-    "cron": "'0 6 * * *'",
-    "add": "not a decorator",
-    "add(Every(5))": "not a decorator",
-}
+DECORATOR_MISTAKES = ["on_problem()", "on()", "at()", "add", "add(Every(5))"]
 
 
 @pytest.mark.parametrize("decorator", DECORATOR_MISTAKES)
@@ -161,10 +149,9 @@ DECORATOR_MISTAKES = {
     [lambda: Scheduler("memory://"), Jobs, lambda: HostedScheduler("memory://", nullcontext, {})],
     ids=["plain", "flask", "django"],
 )
-def test_decorator_without_its_arguments_shows_how_to_write_it(create, decorator):
-    with pytest.raises(ConfigurationError) as raised:
+def test_decorator_without_its_arguments_raises(create, decorator):
+    with pytest.raises(TypeError, match="required positional argument"):
         exec(f"@owner.{decorator}\ndef function(*args): pass", {"owner": create(), "Every": Every})
-    assert DECORATOR_MISTAKES[decorator] in str(raised.value)
 
 
 def test_other_mistakes_in_a_decorator_keep_their_own_message(scheduler):

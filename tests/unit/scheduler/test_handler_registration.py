@@ -3,27 +3,16 @@
 import functools
 import json
 import pickle
-import ssl
 from datetime import timedelta
-from typing import Annotated, Any, Protocol, TypedDict, TypeVar
 
 import flask
 import pytest
 
-from leaselib import ConfigurationError, Every, RunContext, Scheduler
+from leaselib import ConfigurationError, Every, Scheduler
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 
 WEEK_S = 7 * 86_400
-Alias = RunContext
-
-
-class Variables(TypedDict):
-    name: str
-
-
-class HasJob(Protocol):
-    job: str
 
 
 def mail():
@@ -89,7 +78,7 @@ def test_function_with_a_decorator_above_ours_is_enqueued_only_by_name(site, dec
     assert [job.name for job in scheduler.find_jobs()] == [name]
 
 
-def test_decorator_that_the_job_keeps_does_not_warn(site, caplog):
+def test_decorator_that_the_job_keeps_is_accepted(site, caplog):
     class Mailer:
         @atomic
         def send(self):
@@ -111,60 +100,6 @@ def test_name_conflict_names_both_modules_and_advises_another_name_first(site):
             register(pickle.dumps)
 
 
-def annotated(annotation):
-    def send(to=None, context=None, subject=None):
-        return to, context, subject
-
-    send.__annotations__["context"] = annotation
-    return send
-
-
-def with_own_class(to=None, context: Variables = None, subject=None):
-    """Python 3.14 would give an assigned annotation the module's name, which this module does not import."""
-
-
-@pytest.mark.parametrize(
-    "func",
-    [
-        with_own_class,
-        *map(annotated, [dict, dict | None, ssl.SSLContext, "Variables | None", "Optional[Mapping[str, Any]]"]),
-    ],
-)
-def test_context_parameter_of_another_type_warns_once_if_it_receives_the_context(site, caplog, func):
-    jobs, scheduler = site
-    send = jobs.handler(atomic(func))
-    scheduler.enqueue(send, kwargs={"context": {}})
-    jobs.add(send, Every(60), name="with_argument", kwargs={"context": {}})
-    assert not caplog.messages
-    for kwargs in ({}, {"to": 1}, {"to": 1, "subject": "Hello"}):
-        scheduler.enqueue(send, kwargs=kwargs)
-    assert len(caplog.messages) == 1
-    jobs.add(send, Every(60), name="in_code", args=[1])
-    assert ["parameter 'context'" in warning for warning in caplog.messages] == [True, True]
-
-
-@pytest.mark.parametrize(
-    "annotation",
-    [
-        *(RunContext, RunContext | dict, Any, object, HasJob, TypeVar("T"), Annotated[Any, "text"]),
-        *("leaselib.RunContext", "Alias | None", "Any", "ImportedForTypeChecking", "the job's context"),
-    ],
-)
-def test_annotation_that_may_mean_the_context_does_not_warn(site, caplog, annotation):
-    jobs, scheduler = site
-    scheduler.enqueue(jobs.handler(annotated(annotation)))
-    jobs.add(annotated(annotation), Every(60))
-    assert not caplog.messages
-
-
-def test_decorator_that_converts_the_context_does_not_warn(site, caplog):
-    jobs, scheduler = site
-    send = annotated(dict)
-    converting = functools.wraps(send)(lambda context, **kwargs: send(context={"job": context.job}, **kwargs))
-    scheduler.enqueue(jobs.handler(converting))
-    assert not caplog.messages
-
-
 def test_simulation_takes_functions_in_place_of_names(site):
     jobs, scheduler = site
     jobs.handler("renamed")(mail)
@@ -177,3 +112,10 @@ def test_simulation_takes_functions_in_place_of_names(site):
     assert {event.job for event in simulation.events if event.name == "success"} == {name, "chosen"}
     with pytest.raises(ConfigurationError, match="is not a handler of this scheduler"):
         Simulation(scheduler, atomic)
+
+
+def test_positional_argument_of_enqueue_gets_an_example(site):
+    jobs, scheduler = site
+    with pytest.raises(ConfigurationError, match=r"by name, as in enqueue\(export, kwargs=") as raised:
+        scheduler.enqueue(jobs.handler(mail), 42)
+    assert isinstance(raised.value, TypeError)

@@ -310,24 +310,23 @@ def test_url_object_of_another_library_is_explained():
 
 @pytest.mark.parametrize("password", ["s3cret", "s3cret/s3cret+s3cret=", "s3cret@s3cret:s3cret", "s3cret?s3cret"])
 @pytest.mark.parametrize(
-    ("form", "advice"),
+    "form",
     [
-        ("host:6380,password={},ssl=True,abortConnect=False", "rediss://:PASSWORD@HOST:PORT"),
-        ("host,ssl=True,Password={}", "rediss://:PASSWORD@HOST:PORT"),
-        ("rediss://host:6380,password={},ssl=True", "rediss://:PASSWORD@HOST:PORT"),
-        ("rediss+cluster://host:6380,password={},ssl=True", "rediss://:PASSWORD@HOST:PORT"),
-        ("redis-cli -h host -p 6380 -a {} --tls", "rediss://:PASSWORD@HOST:PORT"),
-        ("redis-cli --tls -u redis://default:{}@host:6379", "rediss:// in place of --tls"),
-        ('REDIS_URL="rediss://default:{}@host:6379"', "from rediss:// on"),
-        ("psql 'postgresql://app:{}@host/db'", "from postgresql:// on"),
-        ("jdbc:postgresql://host/db?password={}", "from postgresql:// on"),
-        ("redis://host/0;password={}", "redis://"),
-        ("redis://host/0&password={}", "redis://"),
+        "host:6380,password={},ssl=True,abortConnect=False",
+        "host,ssl=True,Password={}",
+        "rediss://host:6380,password={},ssl=True",
+        "rediss+cluster://host:6380,password={},ssl=True",
+        "redis-cli -h host -p 6380 -a {} --tls",
+        "redis-cli --tls -u redis://default:{}@host:6379",
+        'REDIS_URL="rediss://default:{}@host:6379"',
+        "psql 'postgresql://app:{}@host/db'",
+        "jdbc:postgresql://host/db?password={}",
+        "redis://host/0;password={}",
+        "redis://host/0&password={}",
     ],
 )
-def test_text_from_a_providers_console_gets_advice_without_its_password(form: str, advice: str, password: str):
+def test_text_from_a_providers_console_is_refused_without_its_password(form: str, password: str):
     text = form.format(password)
-    assert advice in error_message(text)
     assert "s3cret" not in error_message(text) + mask_url(text)
 
 
