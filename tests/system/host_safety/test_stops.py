@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.processes import signal_group
 from tests.system.host_safety.lifecycle_hosts import FILES, UWSGI
-from tests.system.private_names.harness import PATIENCE_S, WatchedSite, stop_during_run
+from tests.system.host_safety.watched_site import PATIENCE_S, WatchedSite, stop_during_run
 
 pytestmark = [pytest.mark.system, pytest.mark.release]
 

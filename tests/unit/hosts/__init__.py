@@ -1,1 +1,1 @@
-"""Tests of leaselib._hosts that need no real server. `system/host_safety` and `system/private_names` run those."""
+"""Tests of leaselib._hosts that need no real server. `system/host_safety` runs those."""

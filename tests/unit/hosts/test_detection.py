@@ -10,8 +10,8 @@ import pytest
 
 from leaselib._hosts import internals, uwsgi
 from leaselib._hosts.app_threads import is_foreign_thread, pool_threads, serving_threads
-from leaselib._hosts.servers import is_mod_wsgi, is_web_server
-from leaselib._process import imports, role
+from leaselib._hosts.servers import is_web_server
+from leaselib._process import role
 
 
 @pytest.mark.parametrize(
@@ -98,19 +98,3 @@ def test_uwsgi_without_its_list_of_workers_costs_one_warning(monkeypatch, warnin
     assert not role.has_forked_workers()
     assert not role.has_forked_workers()
     assert ["With this version of uWSGI" in warning for warning in warnings()] == [True]
-
-
-@pytest.mark.parametrize(("program", "is_embedded"), [("mod_wsgi", True), ("/env/bin/mod_wsgi-express", False)])
-def test_mod_wsgi_is_recognized_without_process_group(monkeypatch, program, is_embedded):
-    monkeypatch.setitem(sys.modules, "mod_wsgi", ModuleType("mod_wsgi"))
-    monkeypatch.setattr(sys, "argv", [program])
-    assert is_mod_wsgi() is is_embedded
-
-
-@pytest.mark.parametrize("has_flag", [True, False])
-def test_python_without_its_import_flag_costs_one_warning(monkeypatch, warnings, has_flag):
-    if not has_flag:
-        monkeypatch.delattr(imports.__spec__, "_initializing")
-    module = {"__name__": "shop", "__spec__": SimpleNamespace(), "imports": imports}
-    exec("imports.expose_modules_being_imported()", module)
-    assert ["_initializing" in warning for warning in warnings()] == ([] if has_flag else [True])

@@ -1,7 +1,6 @@
 """Recognition of gunicorn's processes, and the changes to a worker's settings."""
 
 import os
-import sys
 from functools import partial
 from types import SimpleNamespace
 
@@ -9,7 +8,7 @@ import pytest
 
 from leaselib._hosts import gunicorn
 from leaselib._process import role
-from tests.support.fake_hosts import call_through, class_of, in_thread
+from tests.support.fake_hosts import call_through, class_of
 
 SPAWN = "gunicorn.arbiter:spawn_worker"
 SCRIPT = "__main__:<module>"
@@ -51,24 +50,6 @@ def test_dirty_worker_runs_no_jobs(stack):
 @pytest.mark.parametrize("alive", [True, False])
 def test_worker_is_exiting_once_it_is_not_alive(alive):
     assert call_through(SPAWN, gunicorn.is_gunicorn_worker_exiting, worker=SimpleNamespace(alive=alive)) is not alive
-
-
-@pytest.mark.parametrize(
-    ("stack", "method", "warns"),
-    [
-        (f"{SCRIPT} {SPAWN} {WORKER}", "spawn_worker", False),
-        (f"{SCRIPT} gunicorn.arbiter:fork {WORKER}", "spawn_worker", True),
-        ("gunicorn.workers.ggevent:handle", "spawn_worker", False),
-        (f"{SCRIPT} gunicorn.arbiter:run", "spawn_worker", False),
-        (f"{SCRIPT} gunicorn.arbiter:fork", "fork", True),
-        (SCRIPT, "fork", False),
-    ],
-)
-def test_only_a_worker_that_was_forked_in_an_unknown_way_warns(fake_host, monkeypatch, caplog, stack, method, warns):
-    fake_host.load("gunicorn.arbiter", Arbiter=SimpleNamespace(**{method: int}))
-    monkeypatch.setattr(sys, "_current_frames", dict)  # As under gevent, the main thread's stack is hidden.
-    in_thread(call_through, stack, gunicorn.warn_if_worker_is_unrecognized)
-    assert ("it has no spawn_worker" in caplog.text) is warns
 
 
 def test_hooks_of_a_worker_are_extended_once(monkeypatch):

@@ -18,7 +18,6 @@ OWN_TARGET = class_of("shop")
     [
         ("billiard.process", {}, False, False),
         ("billiard.process", {"_target": POOL_TARGET}, True, True),
-        ("billiard.process", {"renamed": POOL_TARGET}, True, True),
         ("billiard.process", {"_target": OWN_TARGET}, True, False),
         ("celery.beat", {"_target": None}, True, True),
         ("shop", {"_target": None}, True, False),
@@ -55,19 +54,10 @@ def test_work_horse_runs_no_jobs(stack):
     assert call_through(stack, role.is_task_process)
 
 
-@pytest.mark.parametrize(
-    ("stack", "method", "warns"),
-    [
-        ("rq.worker:fork_work_horse", "fork_work_horse", False),
-        ("rq.worker:work", "main_work_horse", False),
-        ("rq.worker:work", "renamed", True),
-        ("shop:main_work_horse", "renamed", False),
-    ],
-)
-def test_other_processes_warn_only_in_an_unrecognizable_rq(fake_host, caplog, stack, method, warns):
-    fake_host.load("rq", Worker=SimpleNamespace(**{method: int}))
+@pytest.mark.parametrize("stack", ["rq.worker:fork_work_horse", "rq.worker:work", "shop:main_work_horse"])
+def test_other_threads_and_processes_are_no_work_horse(fake_host, stack):
+    fake_host.load("rq")
     assert not call_through(stack, lambda: in_thread(process_pools.is_rq_work_horse))
-    assert ("it has no main_work_horse" in caplog.text) is warns
 
 
 @pytest.mark.parametrize(

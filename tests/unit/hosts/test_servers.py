@@ -38,3 +38,8 @@ def test_load_without_a_server_on_the_stack_lasts_as_long_as_its_thread(monkeypa
         return load
 
     in_thread(load_application).wait()
+
+
+def test_package_from_pypi_is_not_mod_wsgi(fake_host):
+    fake_host.load("mod_wsgi")
+    assert not servers.is_mod_wsgi()

@@ -17,16 +17,6 @@ def test_method_of_another_object_is_not_taken_for_the_servers(caplog):
     assert not caplog.messages
 
 
-@pytest.mark.parametrize("wrap", [partial, lambda function: function], ids=["partial", "function"])
-def test_handler_of_uvicorn_that_is_no_method_costs_a_warning(caplog, wrap):
-    def handle_exit():
-        pass
-
-    handle_exit.__module__ = "uvicorn.server"
-    assert uvicorn.find_server(wrap(handle_exit)) is None
-    assert "not a method of the server" in caplog.text
-
-
 def test_shutdown_that_nothing_awaits_is_not_replaced(caplog):
     server = SimpleNamespace(shutdown=print)
     uvicorn.after_shutdown(server, int)

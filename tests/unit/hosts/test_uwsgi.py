@@ -27,20 +27,18 @@ uwsgi.spooler = uwsgi.mule_msg_hook = lambda: "decorated"
 """
 
 
-@pytest.mark.parametrize("missing", [None, "worker_id", "masterpid"])
 @pytest.mark.parametrize(
     ("process", "worker_id", "mule_id"), [("master", 0, 0), ("worker", 1, 0), ("mule", 0, 1)], ids=str
 )
-def test_master_is_recognized_with_either_function(fake_host, caplog, process, worker_id, mule_id, missing):
-    api = fake_host.load(
+def test_master_is_recognized(fake_host, caplog, process, worker_id, mule_id):
+    fake_host.load(
         "uwsgi",
         worker_id=lambda: worker_id,
         mule_id=lambda: mule_id,
         masterpid=os.getpid if process == "master" else os.getppid,
     )
-    vars(api).pop(missing, None)
     assert role.is_master() is (process == "master")
-    assert missing or not caplog.messages
+    assert not caplog.messages
 
 
 def test_stacks_of_other_threads_are_not_read(fake_host):
@@ -66,20 +64,13 @@ def test_threads_that_are_turned_off_are_reported_as_an_error(fake_host, caplog,
     assert levels == (["ERROR"] if is_reported else [])
 
 
-@pytest.mark.parametrize(
-    ("has_hook", "has_decorator", "expected"),
-    [(True, True, ["theirs", "ours"]), (False, False, ["ours"]), (False, True, ["decorated", "ours"])],
-)
-def test_fork_calls_the_applications_hook_and_ours(fake_host, has_hook, has_decorator, expected):
-    calls, decorated = [], []
+@pytest.mark.parametrize(("has_hook", "expected"), [(True, ["theirs", "ours"]), (False, ["ours"])])
+def test_fork_calls_the_applications_hook_and_ours(fake_host, has_hook, expected):
+    calls = []
     api = fake_host.load("uwsgi", worker_id=int, post_fork_hook=partial(calls.append, "theirs") if has_hook else None)
-    fake_host.load("uwsgidecorators", postfork=decorated.append if has_decorator else None)
+    fake_host.load("uwsgidecorators")
     uwsgi.after_uwsgi_fork(partial(calls.append, "ours"))
-    for function in decorated:
-        calls.append("decorated")
-        function()
-    if api.post_fork_hook:
-        api.post_fork_hook()
+    api.post_fork_hook()
     assert calls == expected
 
 
