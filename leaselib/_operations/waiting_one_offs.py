@@ -1,7 +1,7 @@
 """Recognize a one-off that is waiting for its time or for a later try, and change the time of one in code.
 
-`cancel` *withdraws* such a job, so that it does not run. A stored one-off is deleted. One that is defined in code would
-come back at the next start, so it gets an override instead. That override ends when the code has another schedule.
+`cancel` *withdraws* such a job, so that it does not run, and `run_now` moves it to now. A stored one-off is deleted or
+edited. One that is defined in code gets an override instead, which ends when the code has another schedule.
 """
 
 from __future__ import annotations
@@ -57,6 +57,10 @@ class OneOffsInCode(Action):
     def withdraw(self, job: str) -> bool:
         """Give the job a time before the start of its override. The store refuses such a slot."""
         return self._override(job, offset_ms=-1)
+
+    def move_to_now(self, job: str) -> bool:
+        """Give the job the first time after the start of its override."""
+        return self._override(job, offset_ms=1)
 
     def _override(self, job: str, offset_ms: int) -> bool:
         record = self._record(job, "reschedule")

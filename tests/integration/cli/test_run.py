@@ -1,19 +1,16 @@
 """The `run` command."""
 
-import sys
 from contextlib import closing
 
 import pytest
 
 from leaselib import (
     At,
-    Every,
     Scheduler,
     SQLiteStore,
     open_store,
 )
 from leaselib._operations.manual_runs.dead_runs import current_follower
-from tests.support.cli import TerminalInput
 from tests.support.cluster import CLUSTER_STORES
 from tests.support.fast_polling import override_timing
 from tests.support.waiting import until
@@ -95,29 +92,10 @@ def test_only_success_exits_zero(cli, db, monkeypatch, ending, code, output_form
     assert ending in result.out + result.err
 
 
-@pytest.mark.parametrize(
-    ("schedule", "options", "answer", "asks"),
-    [
-        (At("2090-01-01T00:00Z"), [], "n\n", True),
-        (At("2090-01-01T00:00Z"), ["--yes"], "y\n", False),
-        (Every(days=36_500), [], "y\n", False),
-    ],
-)
-def test_job_is_moved_only_if_it_is_a_one_off_and_the_user_agrees(
-    cli, db, monkeypatch, schedule, options, answer, asks
-):
-    db.store.put_job("mail:1", "mail", schedule)
-    monkeypatch.setattr(sys, "stdin", TerminalInput(answer))
-    result = cli("run", db.url, "mail:1", *options)
-    assert ("Move it to now" in result.err) is asks
-    assert "No running instance" in result.err
-    assert db.store.get_job("mail:1").schedule == schedule
-
-
-def test_moved_one_off_that_is_paused_is_said_to_wait(cli, db, monkeypatch):
-    db.store.put_job("mail:1", "mail", At("2090-01-01T00:00Z"), paused=True)
-    monkeypatch.setattr(sys, "stdin", TerminalInput("y\n"))
-    assert cli("run", db.url, "mail:1").out == "Moved mail:1 to now. It starts as soon as it is resumed.\n"
+def test_one_off_is_not_moved_if_no_instance_has_its_handler(cli, db):
+    db.store.put_job("mail:1", "mail", At("2090-01-01T00:00Z"))
+    assert "No running instance" in cli("run", db.url, "mail:1").err
+    assert db.store.get_job("mail:1").schedule == At("2090-01-01T00:00Z")
 
 
 @pytest.mark.parametrize(("options", "follows"), [([], True), (["--detach"], False)])

@@ -196,7 +196,7 @@ def test_one_off_is_not_rerun_beside_its_next_try():
     job.world.advance(2_000)
     assert (job.view.failed, job.view.failed_slots, job.queue()) == (True, (), 0)
     for named in (None, first_try.slot, failed_try.slot):
-        with pytest.raises(StoreError, match=r"twice.*reschedule"):
+        with pytest.raises(StoreError, match=r"twice.*leaselib run"):
             job.store.rerun("job", named)
 
 

@@ -122,10 +122,8 @@ def test_unreadable_one_off_that_has_run_is_not_repeated(site, how):
 
 
 @pytest.mark.parametrize("how", ["enqueue", "put_job"])
-def test_waiting_one_off_that_was_run_early_is_not_repeated(site, how, caplog):
+def test_waiting_one_off_that_was_run_early_is_not_repeated(site, how):
     site.scheduler.run_now(site.create(how, delay=600))
-    site.simulation.advance(minutes=1)
-    site.follow(caplog.text, r"(delete_job\(.*?\))")
     site.simulation.advance(hours=1)
     assert site.exported == [42]
 
