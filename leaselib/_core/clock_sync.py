@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from leaselib._core.io.outbox import PendingRequest
 from leaselib._core.io.store_clock import CLOCK_STEP_MS
-from leaselib._core.shard import ShardState
+from leaselib._core.shared_state import CoreState
 from leaselib._core.state.job import ErrorScope, LoadedJob
 from leaselib._model.records import Pong
 from leaselib._model.requests import Ping
@@ -29,10 +29,10 @@ After a smaller step, they wait for the clock to catch up.
 class ClockSync:
     """Samples the store's clock and epoch from responses, and sends a probe when no response supplies them."""
 
-    def __init__(self, shard: ShardState) -> None:
-        self._shard = shard
-        self._clock = shard.health.clock
-        self._interval_ms = shard.timing.max_clock_sync_interval_ms
+    def __init__(self, core: CoreState) -> None:
+        self._core = core
+        self._clock = core.health.clock
+        self._interval_ms = core.timing.max_clock_sync_interval_ms
         self._wall_offset_ms: int | None = None
         self.probe_needed = True
 
@@ -42,7 +42,7 @@ class ClockSync:
         After such an outage, claims are deferred so that healthy runners can renew their leases. If the outage went
         unnoticed, this instance's next claim could end one of their runs.
         """
-        needed_ms = max(self._shard.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
+        needed_ms = max(self._core.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
         self._interval_ms = min(self._interval_ms, needed_ms)
 
     def due_ms(self, now_ms: int) -> int:
@@ -62,30 +62,30 @@ class ClockSync:
 
     def send_probe(self) -> None:
         """Queue a read-only probe, except during an outage, when every retry carries a probe."""
-        if self._shard.health.main.is_healthy:
+        if self._core.health.main.is_healthy:
             self.probe_needed = False
-            self._shard.outbox.send(Probe(self._shard, self, write=False))
+            self._core.outbox.send(Probe(self._core, self, write=False))
 
     def observe(self, store_ms: int, epoch: str, sent_ms: int, now_ms: int, job: str | None = None) -> None:
         """Process the time and epoch in a response. On a sharded store only a job's own epoch is meaningful."""
-        shard = self._shard
-        epoch_applies = job is not None or not shard.is_sharded
-        if epoch_applies and shard.health.detect_reset(epoch, job, store_ms):
-            lost_jobs = shard.jobs if job is None else [job]
+        core = self._core
+        epoch_applies = job is not None or not core.is_sharded
+        if epoch_applies and core.health.detect_reset(epoch, job, store_ms):
+            lost_jobs = core.jobs if job is None else [job]
             self._replan(lost_jobs, now_ms)  # Pauses and overrides were lost too.
-            shard.mark_unregistered(lost_jobs)
-            shard.instance.on_report_changed()
+            core.mark_unregistered(lost_jobs)
+            core.instance.on_report_changed()
 
         # The responses of a batch share `now_ms`. One sample is enough for them, unless the clock has stepped.
         batch_was_sampled = self._clock.last_sample_ms == now_ms
-        if batch_was_sampled and abs(store_ms - shard.store_ms(now_ms)) <= CLOCK_STEP_MS:
+        if batch_was_sampled and abs(store_ms - core.store_ms(now_ms)) <= CLOCK_STEP_MS:
             return
         step_ms = self._clock.add_sample(sent_ms, now_ms, store_ms)
-        shard.instance.attendance.mark_attended(shard.store_ms(now_ms))
+        core.instance.attendance.mark_attended(core.store_ms(now_ms))
         if step_ms < 0:
             self._rewind(now_ms)
         if step_ms < -MIN_REWIND_MS:
-            shard.instance.on_clock_set_back(store_ms)
+            core.instance.on_clock_set_back(store_ms)
 
     def _rewind(self, now_ms: int) -> None:
         """Plan all jobs again after the store's clock was set back.
@@ -93,27 +93,27 @@ class ClockSync:
         Slots before the planned ones may be in the future again. Leases may end too far ahead, until a claim makes the
         store shorten them.
         """
-        shard = self._shard
-        shard.awake_since_ms = min(shard.awake_since_ms, shard.store_ms(now_ms))
-        for job in shard.jobs.values():
-            job.rewind(shard.store_ms(now_ms))
-        self._replan(shard.jobs, now_ms)
+        core = self._core
+        core.awake_since_ms = min(core.awake_since_ms, core.store_ms(now_ms))
+        for job in core.jobs.values():
+            job.rewind(core.store_ms(now_ms))
+        self._replan(core.jobs, now_ms)
 
     def _replan(self, names: Collection[str], now_ms: int) -> None:
         """Plan jobs again. A claim that has been sent may have won, so it stays."""
-        shard = self._shard
-        shard.mark_stale(names)
+        core = self._core
+        core.mark_stale(names)
         for name in names:
-            job = shard.jobs.get(name)
+            job = core.jobs.get(name)
             if job is not None and (job.next_claim is None or job.next_claim.token is None):
-                shard.replan(job, now_ms)
+                core.replan(job, now_ms)
 
 
 class Probe(PendingRequest[Pong]):
     """Requests the store's clock and epoch. During an outage it also writes, because a full disk is still readable."""
 
-    def __init__(self, shard: ShardState, clock_sync: ClockSync, *, write: bool) -> None:
-        self._shard = shard
+    def __init__(self, core: CoreState, clock_sync: ClockSync, *, write: bool) -> None:
+        self._core = core
         self._clock_sync = clock_sync
         self._write = write
 
@@ -122,29 +122,29 @@ class Probe(PendingRequest[Pong]):
 
     def _routing_job(self) -> str:
         """Return a job name that directs the probe to this shard."""
-        jobs = self._shard.jobs
+        jobs = self._core.jobs
         for job in jobs.values():
             if not job.store_errors:
                 return job.name
-        if self._write and self._shard.is_sharded:
+        if self._write and self._core.is_sharded:
             return next(iter(jobs), "")  # While a shard is down, all of its jobs may be failing.
         return ""
 
     def on_response(self, response: Pong, sent_ms: int, now_ms: int) -> None:
         self._clock_sync.observe(to_ms(response.now), response.epoch, sent_ms, now_ms)
         if self._write:
-            for job in self._shard.jobs.values():
-                self._shard.health.clear_job_error(job, ErrorScope.SHARD)
+            for job in self._core.jobs.values():
+                self._core.health.clear_job_error(job, ErrorScope.SHARD)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         if error.job is None:
             return  # The whole store is down, and the coordinator adds a new probe to each retry.
-        shard = self._shard
-        job = shard.jobs.get(error.job)
+        core = self._core
+        job = core.jobs.get(error.job)
         if not error.transient:
             self._clock_sync.probe_needed = True  # This job's records are malformed; try another job.
             if job is not None:
-                shard.health.record_job_error(job, ErrorScope.CLAIM, error)  # A response to a slot's claim clears it.
-        elif job is not None and not any(other.store_errors for other in shard.jobs.values()):
+                core.health.record_job_error(job, ErrorScope.CLAIM, error)  # A response to a slot's claim clears it.
+        elif job is not None and not any(other.store_errors for other in core.jobs.values()):
             # One failing job is enough to report the outage of the whole shard.
-            shard.health.record_job_error(job, ErrorScope.SHARD, error)
+            core.health.record_job_error(job, ErrorScope.SHARD, error)

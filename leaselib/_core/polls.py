@@ -1,7 +1,7 @@
 """The base class of the periodic requests that an instance sends once, however many shards it has.
 
-Each shard has its own queue of requests. A poll belongs to no shard, so it uses the queue of `poll_shard`, the first
-shard that is working. That can change between rounds, which is why `_shard` looks it up each time.
+Each shard has its own queue of requests. A poll belongs to no shard, so it uses the queue of `poll_core`, the first
+shard that is working. That can change between rounds, which is why `_core` looks it up each time.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from leaselib._core.io.recurring import RecurringRequest
-from leaselib._core.shard import InstanceState, ShardState
+from leaselib._core.shared_state import CoreState, InstanceState
 from leaselib.errors import StoreError
 
 T = TypeVar("T")
@@ -26,11 +26,11 @@ class InstancePoll(RecurringRequest[T]):
         self._interval_ms = interval_ms
 
     @property
-    def _shard(self) -> ShardState:
-        return self._instance.poll_shard
+    def _core(self) -> CoreState:
+        return self._instance.poll_core
 
     def next_delay_ms(self) -> int:
-        return self._shard.jittered_ms(self._interval_ms)
+        return self._core.jittered_ms(self._interval_ms)
 
     def on_error(self, error: StoreError, now_ms: int) -> None:
         self.schedule_next(now_ms)

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from leaselib._core.io.outbox import Query
 from leaselib._core.jobs.code_jobs import CodeJob
-from leaselib._core.shard import ShardState
+from leaselib._core.shared_state import CoreState
 from leaselib._model.entries import Entry, EntryKind
 from leaselib._model.handler_pauses import PausesByHandler
 from leaselib._model.metadata import Pause
@@ -26,40 +26,38 @@ from leaselib.schedules import At
 class NewJobHold:
     """Applies the hold to the jobs in code of one shard, before their first plan."""
 
-    def __init__(self, shard: ShardState) -> None:
-        self._shard = shard
+    def __init__(self, core: CoreState) -> None:
+        self._core = core
         self._hold: Pause | None = None
 
     def read_ahead_of(self, names: Iterable[str]) -> None:
         """Queue a query for the hold if it can concern one of the jobs that are about to be loaded."""
         if any(map(self._can_be_held, names)):
             request = ListEntries(EntryKind.HANDLER_PAUSES)
-            self._shard.outbox.send(Query(request, self._on_entries, uses_entry_table=True))
+            self._core.outbox.send(Query(request, self._on_entries, uses_entry_table=True))
 
     def _on_entries(self, entries: list[Entry], now_ms: int) -> None:
         self._hold = PausesByHandler(entries).hold
 
     def _can_be_held(self, name: str) -> bool:
         """Leave out a one-off in code, because a pause would skip its only slot instead of delaying it."""
-        job = self._shard.jobs.get(name)
+        job = self._core.jobs.get(name)
         return isinstance(job, CodeJob) and not job.is_loaded and not isinstance(job.schedule, At)
 
     def update_record(self, state: JobState, now_ms: int) -> bool:
         """Make a job's record follow the hold. Return True if that needs a write, after which it is loaded again."""
-        shard, name = self._shard, state.job
+        core, name = self._core, state.job
         if self._hold is None or not self._can_be_held(name) or state.facts.is_stored:
             return False
-        change = plan_following_hold(state.facts, self._hold, shard.store_ms(now_ms))
+        change = plan_following_hold(state.facts, self._hold, core.store_ms(now_ms))
         if change is None:
             return False
         update = Query(
             UpdateJobMetadata.of(name, change.changes, change.expected),
-            on_response=lambda _was_written, _now_ms: shard.mark_stale([name]),
-            on_error=lambda _error, failed_ms: shard.reload_timers.push(
-                name, failed_ms + shard.timing.request_retry_ms
-            ),
+            on_response=lambda _was_written, _now_ms: core.mark_stale([name]),
+            on_error=lambda _error, failed_ms: core.reload_timers.push(name, failed_ms + core.timing.request_retry_ms),
             uses_entry_table=True,
             purpose="extend the pause of all jobs to a new job",
         )
-        shard.outbox.send(update)
+        core.outbox.send(update)
         return True

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from leaselib._core.io.outbox import Query
-from leaselib._core.shard import InstanceState
+from leaselib._core.shared_state import InstanceState
 from leaselib._model.entries import Entry, EntryKind
 from leaselib._model.handler_pauses import PausesByHandler
 from leaselib._model.requests import ListEntries
@@ -27,9 +27,9 @@ def _on_pauses(instance: InstanceState, entries: list[Entry], now_ms: int) -> No
     if not changed:
         return
     instance.on_stored_jobs_changed()
-    for shard in instance.shards:
-        for job in shard.stored_jobs.values():
+    for core in instance.core_states:
+        for job in core.stored_jobs.values():
             # A claim that has a thread may have been sent, so it is not withdrawn. Its run can start despite the pause.
             may_be_in_flight = job.next_claim is not None and job.next_claim.reservation is not None
             if job.source in changed and not may_be_in_flight:
-                shard.replan(job, now_ms)
+                core.replan(job, now_ms)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from leaselib._core.io.outbox import Query
-from leaselib._core.shard import InstanceState
+from leaselib._core.shared_state import InstanceState
 from leaselib._model.requests import FindJobs, FoundJobs
 
 PAGE_SIZE = 500
@@ -35,7 +35,7 @@ class RunningJobs:
         names = {name for _, name in found.jobs}
         for name in sorted(names - self._names):
             if self._instance.find_job(name) is None:
-                self._instance.poll_shard.load_job(name)
+                self._instance.poll_core.load_job(name)
         self._names = names
         self.were_read = True
 
@@ -91,4 +91,4 @@ class AbandonedJobs:
                     continue  # It is a job in code. `claims.expired_scan` finds the dead runs of those.
                 if any(claim.due_ms is None for claim in job.takeovers.values()):
                     continue  # A takeover is already waiting for a thread, or in flight.
-            self._instance.poll_shard.load_job(name)
+            self._instance.poll_core.load_job(name)

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import Every
-from leaselib._core import shard
+from leaselib._core import shared_state
 from leaselib._core.stored_poll import due_scan
 from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
 from leaselib._model.requests import UpdateJobMetadata
@@ -78,7 +78,7 @@ class TestJobThatWasHeldUp:
 @pytest.mark.parametrize("max_waiting", [5, pytest.param(1_000, marks=pytest.mark.release)])
 def test_many_jobs_that_were_held_up_run_every_slot(kind, max_waiting, monkeypatch):
     """Instances then preview their claims, and unload stored jobs between slots."""
-    for module in (due_scan, shard):
+    for module in (due_scan, shared_state):
         monkeypatch.setattr(module, "MAX_WAITING_JOBS", max_waiting)
     _, events = late_day(kind, "ab", "freeze", work_ms=100, job_count=30)
     assert [event for event in events if event.name == "skip"] == []

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import At
 from leaselib._core import CodeJob, InstanceState, WorkerCapacity
-from leaselib._core.shard import MAX_HUNG_HANDLERS
+from leaselib._core.shared_state import MAX_HUNG_HANDLERS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (

@@ -7,7 +7,7 @@ import pytest
 from leaselib import At
 from leaselib._core import InstanceState, WorkerCapacity
 from leaselib._core.attendance import DOWNTIME_MS
-from leaselib._core.shard import MAX_HUNG_HANDLERS, SLOW_BATCH_MS
+from leaselib._core.shared_state import MAX_HUNG_HANDLERS, SLOW_BATCH_MS
 from leaselib._model.metadata import RunRequest
 from leaselib._model.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._core import shard
+from leaselib._core import shared_state
 from leaselib._core.stored_poll import due_scan, unfinished_jobs
 from leaselib._core.stored_poll.rewind import StoredJobRewind
 from leaselib._util.clock import from_ms
@@ -195,7 +195,7 @@ def test_older_job_that_is_stored_during_a_backlog_starts_next(obstacle, monkeyp
     world.work = lambda instance, attempt: Work(3_000)
     in_code = []
     if obstacle == "full queue":
-        monkeypatch.setattr(shard, "MAX_WAITING_JOBS", 2)
+        monkeypatch.setattr(shared_state, "MAX_WAITING_JOBS", 2)
     else:
         monkeypatch.setattr(due_scan, "PAGE_SIZE", 2)
         in_code = [without_catch_up("job2"), without_catch_up("job3")]  # These hide the stored jobs of their names.

@@ -178,7 +178,7 @@ def test_removed_jobs_do_not_accumulate_in_the_timetable():
         a.add(spec(f"job{number}", every=86_400, catch_up=0))
         world.advance(1)
         a.remove(f"job{number}")
-    assert len(a.coordinator._shard.timetable) <= 2
+    assert len(a.coordinator._core.timetable) <= 2
     world.advance(60_000)
     assert [event.job for event in a.events("success")] == ["job"]
 

@@ -72,9 +72,9 @@ def unreachable_attempt_is_handed_over(original, attempt, *, ran):
 @wrapper("_core.claims.sender:ClaimSender._on_won", SeededCore("S16"))
 def handler_starts_twice(original, sender, claim, record, *args):
     original(sender, claim, record, *args)
-    attempt = sender._shard.attempts.get(record.token)
+    attempt = sender._core.attempts.get(record.token)
     if attempt is not None and attempt.state is AttemptState.WON:
-        sender._shard.effects.start_attempt(attempt)
+        sender._core.effects.start_attempt(attempt)
 
 
 @wrapper("_core.claims.sender:ClaimSender.on_error", SeededCore("L12", has_fault("drop-responses")))
@@ -145,7 +145,7 @@ def expired_runs_are_ignored(original, scan, response, *args):
 @wrapper("_core.claims.expired_scan:ExpiredLeaseScan.schedule_next", SeededCore("L10", has_fault("outage")))
 def scans_flood_the_store_after_an_outage(original, scan, now_ms):
     original(scan, now_ms)
-    if scan._shard.health.recovered_within(2_000, now_ms):
+    if scan._core.health.recovered_within(2_000, now_ms):
         scan._due_ms = now_ms + 10
 
 
@@ -209,7 +209,7 @@ def late_one_off_is_given_up(original, schedule, options, account, situation):
 
 @wrapper("_core.stored_poll.due_scan:DueScan._on_page", Workday("L18"))
 def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, limit, found, now_ms):
-    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.poll_shard.store_ms(now_ms))
+    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.poll_core.store_ms(now_ms))
     original(scan, cursor, room, limit, found._replace(jobs=upcoming), now_ms)
 
 
@@ -267,7 +267,7 @@ edit(
 edit(
     "manual_claim_starts_its_handler_after_stop",
     "_core.claims.sender:ClaimSender._on_won",
-    " or shard.stopping",
+    " or core.stopping",
     "",
     _unit_test("test_manual_claim_that_wins_after_stop_does_not_start_its_handler"),
 )

@@ -19,7 +19,7 @@ edit(
 )
 edit(
     "backups_wait_up_to_three_heartbeats",
-    "_core.shard:ShardState.backup_delay_ms",
+    "_core.shared_state:CoreState.backup_delay_ms",
     "2 * heartbeat_ms",
     "3 * heartbeat_ms",
     LeaseRules(),

@@ -1,7 +1,8 @@
 """The state that the core's components share.
 
-A *shard* is a part of the store that can fail on its own, such as a Redis Cluster node. Most stores have a single
-shard, whose name is empty. An instance has one `InstanceState`, and a `ShardState` for each shard.
+`CoreState` has the jobs, claims and attempts of one `Coordinator`, and the components call it `core`. `InstanceState`
+has the rest. With most stores, an instance has one of each. A store such as Redis Cluster has several *shards*, which
+can fail on their own. The instance then has a `CoreState` for each, whose `name` is that of the shard.
 
 A *poll* is a periodic request of the whole instance. One poll writes the *presence report*, which tells others that the
 instance is running. Another finds the stored jobs that are due soon. Such a job is *loaded* into memory, is scheduled
@@ -59,7 +60,7 @@ class InstanceState:
 
     dispatcher: Dispatcher = field(init=False)
     attendance: Attendance = field(default_factory=Attendance)
-    shards: list[ShardState] = field(default_factory=list)
+    core_states: list[CoreState] = field(default_factory=list)
     handlers: dict[str, StoredHandler] = field(default_factory=dict)
     """The handlers for stored jobs, by name."""
     handler_pauses: PausesByHandler = field(default_factory=PausesByHandler)
@@ -90,7 +91,7 @@ class InstanceState:
     """The functions and handlers that have returned a value that cannot be stored."""
 
     polls: list[RecurringRequest[Any]] = field(default_factory=list)
-    """The periodic requests of the instance as a whole. `poll_shard` sends them."""
+    """The periodic requests of the instance as a whole. `poll_core` sends them."""
     # The polls set these three callbacks.
     on_report_changed: Callable[[], None] = _nobody_listens  # Brings the next presence report forward.
     on_stored_jobs_changed: Callable[[], None] = _nobody_listens  # Brings the next poll for stored jobs forward.
@@ -104,16 +105,16 @@ class InstanceState:
         self.load_backoffs = Backoffs(self.timing.min_job_retry_ms, self.timing.max_job_retry_ms)
 
     @property
-    def poll_shard(self) -> ShardState:
-        """The shard that sends the requests of the whole instance: the first that is working, or else the first one."""
-        for shard in self.shards:
-            if not shard.health.main.is_down and shard.health.clock.offset_ms is not None:
-                return shard
-        return self.shards[0]
+    def poll_core(self) -> CoreState:
+        """The state whose outbox sends the instance's own requests: the first that is working, or else the first."""
+        for core in self.core_states:
+            if not core.health.main.is_down and core.health.clock.offset_ms is not None:
+                return core
+        return self.core_states[0]
 
     def send(self, request: PendingRequest[Any]) -> None:
         """Queue a request that belongs to no particular shard."""
-        self.poll_shard.outbox.send(request)
+        self.poll_core.outbox.send(request)
 
     def is_hung(self, job: LoadedJob) -> bool:
         """Return whether a job has too many hung calls to be claimed."""
@@ -132,9 +133,9 @@ class InstanceState:
 
     def find_job(self, name: str) -> LoadedJob | None:
         """Return a job of any shard."""
-        for shard in self.shards:
-            if name in shard.jobs:
-                return shard.jobs[name]
+        for core in self.core_states:
+            if name in core.jobs:
+                return core.jobs[name]
         return None
 
     def add_handler(self, handler: StoredHandler) -> None:
@@ -170,10 +171,10 @@ class InstanceState:
             stopped=stopped,
             group=self.group,
             related_groups=tuple(sorted(self.related_groups)),
-            job_count=sum(len(shard.jobs) - len(shard.stored_jobs) for shard in self.shards),
+            job_count=sum(len(core.jobs) - len(core.stored_jobs) for core in self.core_states),
             handlers=tuple(sorted(self.handlers)),
             interval_ms=self.presence_interval_ms,
-            registering=any(shard.new_jobs for shard in self.shards),
+            registering=any(core.new_jobs for core in self.core_states),
             busy_workers=self.capacity.reserved,
             blocked=tuple(sorted(self.hung_keys())),
             attended_since_ms=self.attendance.report(self.handlers),
@@ -185,16 +186,16 @@ class InstanceState:
     def _hung_calls(self) -> tuple[tuple[str, int], ...]:
         """Return the job and the original slot of each hung call that has not returned yet."""
         calls = []
-        for shard in self.shards:
-            for attempt in shard.attempts.values():
+        for core in self.core_states:
+            for attempt in core.attempts.values():
                 if attempt.abort.hung and attempt.state is AttemptState.RUNNING:
                     run = attempt.record
                     calls.append((run.job, run.original_ms))
         return tuple(calls)
 
 
-class ShardState:
-    """The jobs, claims and attempts that an instance has for one shard.
+class CoreState:
+    """The jobs, claims and attempts that an instance has for its store, or for one shard of it.
 
     A claim is in one place at a time: in the timetable, on a timer, in the dispatcher or in flight.
 
@@ -298,9 +299,9 @@ class ShardState:
 
     def load_job(self, name: str) -> None:
         """Request the state of a job of any shard. Treat an unknown name as a stored job that is not loaded yet."""
-        for shard in self.instance.shards:
-            if name in shard.jobs:
-                shard.mark_stale([name])
+        for core in self.instance.core_states:
+            if name in core.jobs:
+                core.mark_stale([name])
                 return
         if not self.instance.handlers or self.stopping:
             return
