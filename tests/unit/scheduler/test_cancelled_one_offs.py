@@ -64,6 +64,7 @@ def test_cancelled_one_off_in_code_does_not_run_and_is_not_missed(restart_after_
         simulation.advance(hours=2)
         view = app.scheduler.view("launch")
     assert (app.slots, app.alerts, view.next, view.needs_rerun, view.failed) == ([], [], None, False, False)
+    assert view.state == "waiting"
 
 
 @pytest.mark.parametrize("new_time", [START + HOUR / 2, START + 2 * HOUR])
