@@ -12,8 +12,10 @@ from leaselib.schedules._base import Schedule
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._every import Every
 from leaselib.schedules._stored import parse_schedule
+from leaselib.schedules._zones import resolve_zone
 
-CRON_FIELD_COUNTS = (1, 5, 6)  # One field is a macro such as @daily.
+CRON_FIELD_COUNTS = (5, 6)
+EXAMPLES = "Examples: 'every 5 min', '0 6 * * 1-5', '@daily Europe/Paris'."
 
 
 def parse_interval(text: str) -> Every:
@@ -47,13 +49,30 @@ def parse_typed_schedule(text: str) -> Schedule:
         return parse_schedule(text)
     if _looks_like_interval(text):
         return parse_interval(text)
-    try:
+    return _parse_cron(text)
+
+
+def _parse_cron(text: str) -> Cron:
+    """Parse a cron expression with an optional zone. Replace those errors of `Cron` whose advice is Python code."""
+    with suppress(ConfigurationError):
         return Cron(text)
-    except ConfigurationError:
-        expression, _, zone = text.rpartition(" ")
-        if zone[:1].isalpha() and len(expression.split()) in CRON_FIELD_COUNTS:
+    problem = f"Cannot parse {text!r:.100} as an interval or a cron expression, which has five fields."
+    expression, _, zone = text.rpartition(" ")
+    if zone[:1].isalpha() and _has_cron_shape(expression):
+        try:
+            resolve_zone(zone)
+        except ConfigurationError:
+            problem = f"{zone!r:.100} is not a time zone name."
+        else:
             return Cron(expression, zone)
-        raise
+    elif _has_cron_shape(text):
+        return Cron(text)  # This raises the error that names the invalid field.
+    raise ConfigurationError(f"{problem} {EXAMPLES}")
+
+
+def _has_cron_shape(text: str) -> bool:
+    count = len(text.split())
+    return count in CRON_FIELD_COUNTS or (count == 1 and text.startswith("@"))
 
 
 def _looks_like_interval(text: str) -> bool:

@@ -158,3 +158,10 @@ def test_iso_duration_in_years_is_refused():
 def test_integer_with_a_thousands_separator_is_never_read_as_a_small_number(text):
     with pytest.raises(ParseError):
         parse_int(text)
+
+
+@pytest.mark.parametrize("text", ["evry 5 min", "daily", "evry day", "0 6 * *", "0 6 * * * Mars/Base", "@daily Mars"])
+def test_mistyped_schedule_gets_examples_that_an_operator_can_type(text):
+    with pytest.raises(ConfigurationError, match="Examples: 'every 5 min'") as caught:
+        parse_typed_schedule(text)
+    assert "=" not in str(caught.value)
