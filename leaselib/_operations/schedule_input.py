@@ -19,25 +19,27 @@ from leaselib.schedules._typed import parse_interval, parse_typed_schedule
 MIN_CRON_FIELDS = 5
 
 
-def parse_moment(text: str, now: datetime) -> At:
+def parse_moment(text: str, now: datetime, zone: str = "") -> At:
     """Parse `now`, or anything that `parse_time` accepts, with an optional `at`."""
     typed = re.sub(r"^at\s+", "", clean_text(text), flags=re.IGNORECASE)
-    return At(now if typed.lower() == "now" else parse_time(typed, now))
+    return At(now if typed.lower() == "now" else parse_time(typed, now, zone=zone))
 
 
-def parse_schedule_input(text: str, now: datetime, *, is_one_off: bool) -> Schedule:
+def parse_schedule_input(text: str, now: datetime, *, is_one_off: bool, zone: str = "") -> Schedule:
     """Parse a time, an interval or a cron expression for a job that currently is, or is not, a one-off.
+
+    `zone` is the default zone of a time, as in `parse_time`.
 
     Raises:
         ConfigurationError: The text is none of these, or could mean either for a job that repeats.
     """
     typed = " ".join(clean_text(text).split())
     if typed.lower().startswith(("at ", "in ")):
-        return parse_moment(typed, now)
+        return parse_moment(typed, now, zone)
     if typed.lower().startswith(("every ", "cron ", "@")):
         return parse_typed_schedule(typed)
     try:
-        moment = parse_moment(typed, now)
+        moment = parse_moment(typed, now, zone)
     except ConfigurationError:
         if is_one_off and len(typed.split()) < MIN_CRON_FIELDS:
             raise  # It cannot be a cron expression, so it was meant as a time.

@@ -50,29 +50,31 @@ _CLOCK = re.compile(
 _OFFSET = re.compile(r"(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?", _FLAGS)  # +01:00, -0500, UTC+2
 
 
-def parse_time(text: str, now: datetime, *, upcoming: bool = True) -> datetime:
+def parse_time(text: str, now: datetime, *, upcoming: bool = True, zone: str = "") -> datetime:
     """Parse a duration from now, a time of day, or a date with an optional time. Return it in UTC.
 
-    Times are local to this machine unless they include an offset or a zone, as in `18:00Z` or `9am Europe/Paris`.
+    Times are in the default zone unless they include an offset or a zone, as in `18:00Z` or `9am Europe/Paris`.
 
     Args:
         text: The text to parse.
         now: The current time.
         upcoming: Whether a time of day means its next occurrence. Otherwise it means today, as in `format_time`.
+        zone: The name of the default zone. If it is empty, this machine's zone is the default.
 
     Raises:
         ConfigurationError: The text is not a time, or is ambiguous.
     """
     try:
         typed = _prepare(text)
-        if dated := _parse_date_and_clock(typed, now):
-            return _to_utc(*dated)
-        return _parse_time_of_day(typed, now, upcoming=upcoming) or _parse_relative(typed, now)
+        if dated := _parse_date_and_clock(typed, now, zone):
+            return _to_utc(*dated, zone)
+        return _parse_time_of_day(typed, now, zone, upcoming=upcoming) or _parse_relative(typed, now)
     except (ValueError, OverflowError, OSError) as error:
         soon = now.date() + timedelta(days=2)  # Many commands refuse a time in the past.
+        default = f"in {zone:.100}" if zone else "local to this machine"
         raise ConfigurationError(
             f"Cannot parse {text!r:.100} as a time or duration.{explain(error)} Examples: '{soon} 08:00', 18:00, "
-            f"9am, 2h, 30min. Times are local to this machine; write 18:00Z for UTC."
+            f"9am, 2h, 30min. Times are {default}; write 18:00Z for UTC."
         ) from None
 
 
@@ -160,7 +162,7 @@ def _match_date(typed: str) -> re.Match[str] | None:
     return next(filter(None, (pattern.match(typed, start) for pattern in _DATES)), None)
 
 
-def _parse_date_and_clock(typed: str, now: datetime | None) -> tuple[datetime, str] | None:
+def _parse_date_and_clock(typed: str, now: datetime | None, default_zone: str = "") -> tuple[datetime, str] | None:
     """Return a naive datetime and the text of its zone, or None if the text does not start with a date."""
     weekday = _WEEKDAY.match(typed)
     date_match = _match_date(typed)
@@ -182,23 +184,23 @@ def _parse_date_and_clock(typed: str, now: datetime | None) -> tuple[datetime, s
     elif not rest:
         raise ParseError("Add a time of day, as in 'tomorrow 9am'.")
     else:
-        day = now.astimezone(_parse_zone(zone)).date() + timedelta(days=_DAYS_FROM_TODAY[word.lower()])
+        day = now.astimezone(_choose_zone(zone, default_zone)).date() + timedelta(days=_DAYS_FROM_TODAY[word.lower()])
     actual_weekday = WEEKDAYS[day.isoweekday() % 7]
     if weekday and not actual_weekday.startswith(weekday[1].title()):
         raise ParseError(f"{day} is a {actual_weekday}.")
     return datetime.combine(day, clock), zone
 
 
-def _parse_time_of_day(typed: str, now: datetime, *, upcoming: bool) -> datetime | None:
+def _parse_time_of_day(typed: str, now: datetime, default_zone: str, *, upcoming: bool) -> datetime | None:
     parsed_clock = _parse_clock(typed)
     if parsed_clock is None:
         return None
     clock, zone_text = parsed_clock
-    zone = _parse_zone(zone_text)
+    zone = _choose_zone(zone_text, default_zone)
     local = datetime.combine(now.astimezone(zone), clock)
     if upcoming and max(_possible_instants(local, zone)) <= now:
         local += timedelta(days=1)
-    return _to_utc(local, zone_text)
+    return _to_utc(local, zone_text, default_zone)
 
 
 def _parse_date(fields: dict[str, str]) -> date:
@@ -248,10 +250,10 @@ def _parse_clock(text: str) -> tuple[time, str] | None:
 
 
 def _parse_zone(text: str) -> tzinfo | None:
-    """Parse UTC, an offset or a name such as `Europe/Paris`. Return None, which means the local zone, for other text.
+    """Parse UTC, an offset or a name such as `Europe/Paris`. Return None, which means the default zone, otherwise.
 
     The text is then empty, or an abbreviation such as `CET`. Abbreviations are ambiguous, so `_to_utc` accepts one only
-    if it names this machine's zone.
+    if it names the default zone.
     """
     if text.upper() in ("Z", "UTC", "GMT"):
         return timezone.utc
@@ -260,12 +262,22 @@ def _parse_zone(text: str) -> tzinfo | None:
         if offset > _MAX_OFFSET:
             raise ParseError(f"No time zone has the offset {text}.")
         return timezone(-offset if match[1] == "-" else offset)
-    if "/" not in text:
-        return None
+    return load_zone(text) if "/" in text else None
+
+
+def load_zone(name: str) -> tzinfo:
+    """Return the zone with a name such as `Europe/Paris`, or raise ParseError."""
+    if name == "UTC":  # This one needs no time zone data.
+        return timezone.utc
     try:
-        return ZoneInfo(text)
+        return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise ParseError(f"The time zone {text!r} is unknown.") from None
+        raise ParseError(f"The time zone {name!r:.100} is unknown.") from None
+
+
+def _choose_zone(text: str, default_zone: str) -> tzinfo | None:
+    """Return the zone that a text names, or else the default. None stands for this machine's zone."""
+    return _parse_zone(text) or (load_zone(default_zone) if default_zone else None)
 
 
 def _possible_instants(local: datetime, zone: tzinfo | None) -> set[datetime]:
@@ -273,19 +285,20 @@ def _possible_instants(local: datetime, zone: tzinfo | None) -> set[datetime]:
     return {local.replace(tzinfo=zone, fold=fold).astimezone(timezone.utc) for fold in (0, 1)}
 
 
-def _to_utc(local: datetime, zone_text: str) -> datetime:
-    zone = _parse_zone(zone_text)
+def _to_utc(local: datetime, zone_text: str, default_zone: str = "") -> datetime:
+    zone = _choose_zone(zone_text, default_zone)
     instants = [
         instant for instant in _possible_instants(local, zone) if instant.astimezone(zone).replace(tzinfo=None) == local
     ]
     if not instants:
         raise ParseError(f"A daylight saving time change skips {local:%Y-%m-%d %H:%M}.")
-    is_abbreviation = zone is None and zone_text != ""
+    is_abbreviation = zone_text != "" and _parse_zone(zone_text) is None
     if is_abbreviation:
-        instants = [instant for instant in instants if str(instant.astimezone().tzname()).lower() == zone_text.lower()]
+        instants = [one for one in instants if str(one.astimezone(zone).tzname()).lower() == zone_text.lower()]
         if not instants:
+            default = f"the time of {default_zone}" if default_zone else "this machine's time zone"
             raise ParseError(
-                f"{zone_text!r} is not this machine's time zone at that time, and abbreviations are ambiguous; use an "
+                f"{zone_text!r} is not {default} at that time, and abbreviations are ambiguous; use an "
                 f"offset such as +01:00 or a name such as Europe/Paris."
             )
     if len(instants) > 1:

@@ -70,6 +70,16 @@ class Response:
         return list(headers.items())
 
 
+@dataclass(frozen=True)
+class Redirect:
+    """The page that the user sees next, such as the one on which they can follow an action."""
+
+    url: str
+
+    def response(self) -> Response:
+        return Response(HTTPStatus.SEE_OTHER, headers={"Location": self.url})
+
+
 class HttpError(Exception):
     """An error whose message is safe to show. If `job` is given, the error page links back to that job."""
 

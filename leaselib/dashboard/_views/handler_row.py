@@ -6,10 +6,11 @@ from datetime import datetime
 
 from leaselib._monitoring.status import Status
 from leaselib._monitoring.summary import HandlerRow, JobGroup
-from leaselib.dashboard._actions import HANDLER_PREFIX
+from leaselib.dashboard._actions.settings import HANDLER_PREFIX
 from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._scope import JobScope
 from leaselib.dashboard._views.components import Row, handler_url, job_link, relative_time
-from leaselib.dashboard._views.forms import Forms, hidden
+from leaselib.dashboard._views.forms import Forms
 from leaselib.dashboard._views.graphics import badge
 from leaselib.dashboard._views.status import BADGES, MAX_NAMED, restart_advice
 
@@ -77,4 +78,4 @@ def _explanation(group: JobGroup, *, details: bool) -> Html | None:
 def _repair_button(handler: str, group: JobGroup, forms: Forms) -> Html | None:
     if not group.cause or not any(job.needs_rerun for job in group.jobs):
         return None
-    return forms.plan_button("rerun_all_missing", "Rerun all", hidden("handler", handler), hidden("cause", group.cause))
+    return forms.plan_button("Rerun all", JobScope(handler=handler, cause=group.cause))

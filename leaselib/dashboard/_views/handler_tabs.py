@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from leaselib.dashboard._addresses import HANDLER_ROUTES, HandlerSelection
 from leaselib.dashboard._html import Html, element
-from leaselib.dashboard._queries import HANDLER_ROUTES, HandlerSelection
 from leaselib.dashboard._views.components import filter_bar, filter_link
 
 

@@ -26,7 +26,8 @@ from leaselib.dashboard._views.components import (
     table,
     text_block,
 )
-from leaselib.dashboard._views.forms import JobForms
+from leaselib.dashboard._views.job_forms import JobForms
+from leaselib.dashboard._views.slot_forms import gap_forms
 
 COLUMNS = ("Scheduled for", "State", "Timeline", "Duration", "Runner")
 
@@ -58,7 +59,8 @@ def _gap_row(gap: Gap, now: datetime, forms: JobForms) -> Row:
         since = element("small", f"{format_slot_count(gap.slot_count)} since ", absolute_time("span", gap.first, now))
         slots = join(slots, since)
     badge = graphics.badge("warning" if gap.kind == "lost" else "skipped", gap.label)
-    state = join(badge, element("small", gap.explanation), forms.gap_form(gap))
+    actions = element("div", *gap_forms(forms, gap).values(), class_="row-actions")
+    state = join(badge, element("small", gap.explanation), actions)
     return Row(key=f"gap {format_iso(gap.first)}", cells=[slots, state, None, None, None])
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
+from http import HTTPStatus
 
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard._assets import asset_url
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import absolute_time, empty_state, heading, job_url
+from leaselib.dashboard._views.components import absolute_time, alert, empty_state, heading, job_url
 from leaselib.dashboard._views.graphics import logo
 
 TABS = {
@@ -30,11 +31,21 @@ class Page:
     content: Html
     tab: str | None = None
     is_final: bool = False
+    status: HTTPStatus = HTTPStatus.OK
 
 
 def message_page(title: str, message: str, job: str | None = None) -> Page:
-    back_link = element("p", element("a", "Back to the job", href=job_url(job))) if job else None
-    return Page(title=title, content=join(heading(title), empty_state(message), back_link))
+    return Page(title=title, content=join(heading(title), empty_state(message), _back_to_job(job)))
+
+
+def refusal_page(title: str, message: str, form: Html | None, job: str | None, status: HTTPStatus) -> Page:
+    """Say why a form was refused, and show it again with the user's input if sending it again can help."""
+    content = join(heading(title, count=job), alert("refusal", message), form, _back_to_job(job))
+    return Page(title=title, content=content, is_final=True, status=status)
+
+
+def _back_to_job(job: str | None) -> Html | None:
+    return element("p", element("a", "Back to the job", href=job_url(job))) if job else None
 
 
 def outage_page() -> Page:
@@ -44,7 +55,8 @@ def outage_page() -> Page:
     """
     text = element("span", "The store is unavailable. The server log has the cause.", id="outage")
     message = element("p", text, " This page retries automatically.", class_="empty")
-    return Page(title="Store unavailable", content=join(heading("Store unavailable"), message))
+    content = join(heading("Store unavailable"), message)
+    return Page(title="Store unavailable", content=content, status=HTTPStatus.SERVICE_UNAVAILABLE)
 
 
 def render_document(page: Page, store_label: str, now: datetime | None) -> Html:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from datetime import datetime
 
 from leaselib._operations.rescheduling import SchedulePreview
-from leaselib.dashboard._actions import Submission
+from leaselib.dashboard._actions.submission import Submission
 from leaselib.dashboard._html import element, join
+from leaselib.dashboard._snapshots import snapshot_in
 from leaselib.dashboard._views.components import (
     alert,
     definition_list,
@@ -16,7 +17,7 @@ from leaselib.dashboard._views.components import (
     job_url,
     relative_time,
 )
-from leaselib.dashboard._views.forms import Forms, hidden
+from leaselib.dashboard._views.forms import Forms, hidden, hidden_fields
 from leaselib.dashboard._views.layout import Page
 
 
@@ -28,7 +29,7 @@ def preview_page(
     `period_warning` says that a period, such as today, would get two runs or none because of the change. There is no
     such warning if the old or the new schedule is that of a one-off.
     """
-    is_reset = submission.schedule is None
+    is_reset = not submission.typed("schedule")
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
     summary = [
         ("Current", describe_schedule(preview.old)),
@@ -42,7 +43,8 @@ def preview_page(
         warning = alert(
             "kind", "After this change the job runs once and no longer repeats. Repair any failed slots first."
         )
-    form = forms.bare_form("reschedule", hidden("schedule", "" if is_reset else preview.new), reason=submission.reason)
+    snapshot = hidden_fields(snapshot_in(submission.fields))
+    form = forms.bare_form("reschedule", hidden("schedule", "" if is_reset else preview.new), snapshot)
     content = join(
         heading(join("Change the schedule of ", job_link(submission.job))),
         warning,

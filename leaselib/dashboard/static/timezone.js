@@ -1,4 +1,5 @@
 // Shows times in the viewer's time zone on request, and remembers the choice. The server always renders UTC.
+// Forms name the chosen zone and submit it, so that a typed time means the same as a shown one.
 "use strict";
 
 const TIME_ZONE_KEY = "leaselib.time-zone";
@@ -14,6 +15,7 @@ const localFormat = new Intl.DateTimeFormat("en-US", {
   hourCycle: "h23",
   timeZoneName: "short",
 });
+const localZone = localFormat.resolvedOptions().timeZone;
 
 function localParts(instant) {
   const parts = Object.fromEntries(localFormat.formatToParts(instant).map(({ type, value }) => [type, value]));
@@ -39,6 +41,9 @@ function showTimesInChosenZone(page) {
     const isToday = text.startsWith(`${today} `) && !("withDate" in element.dataset);
     element.textContent = isToday ? text.slice(today.length + 1) : text;
   }
+  const zone = zoneSelect.value === "local" ? localZone : "UTC";
+  for (const name of page.querySelectorAll("[data-zone]")) name.textContent = zone;
+  for (const field of page.querySelectorAll("input[name=zone]")) field.setAttribute("value", zone);
 }
 
 function rememberedZone() {
@@ -58,8 +63,10 @@ function changeZone() {
   }
 }
 
-zoneSelect.add(new Option(`Local (${localFormat.resolvedOptions().timeZone})`, "local"));
+zoneSelect.add(new Option(`Local (${localZone})`, "local"));
 zoneSelect.value = rememberedZone();
 zoneSelect.hidden = false;
 zoneSelect.addEventListener("change", changeZone);
 showTimesInChosenZone(document);
+// When the user goes back, the browser can restore an earlier choice without a change event.
+window.addEventListener("pageshow", () => showTimesInChosenZone(document));

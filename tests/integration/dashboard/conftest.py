@@ -10,6 +10,7 @@ from leaselib import (
     SQLiteStore,
 )
 from tests.support.dashboard import SampleStore
+from tests.support.dashboard_site import running_site
 from tests.support.fast_polling import override_timing
 from tests.support.waiting import until
 
@@ -17,6 +18,13 @@ from tests.support.waiting import until
 @pytest.fixture
 def store():
     return SampleStore()
+
+
+@pytest.fixture
+def site():
+    """Return a site at 01:20 UTC, whose hourly job has succeeded once."""
+    with running_site() as site:
+        yield site
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 import pytest
 
 from leaselib.dashboard import dashboard
+from leaselib.dashboard._pages import ROUTES
 from tests.support.dashboard import allow_all, fetch, hidden_fields
 
 
@@ -18,7 +19,7 @@ def test_visitor_without_permission_learns_nothing_about_the_store(store, author
     store.add_run("sync")
     form = hidden_fields(fetch(dashboard(store, authorize=allow_all), "/job?name=sync").body, "pause")
     app = dashboard(store, authorize=authorize, hosts=["127.0.0.1"])
-    responses = [fetch(app, f"/{route}?name=sync") for route in (*app._pages, "unknown")]
+    responses = [fetch(app, f"/{route}?name=sync") for route in (*ROUTES, "unknown")]
     responses += [fetch(app, "/act", form), fetch(app, HTTP_HOST="other.example"), fetch(app, REQUEST_METHOD="PUT")]
     ((status, text),) = {(response.status, response.body) for response in responses}
     assert status == 403

@@ -1,7 +1,6 @@
 """A pause replaces an earlier one, and says so if that shortens another actor's."""
 
 from datetime import timedelta
-from unittest import mock
 
 import pytest
 
@@ -71,6 +70,6 @@ def test_dashboard_names_a_pause_that_was_set_after_its_page_was_opened(store, t
     app = dashboard(store, authorize=allow_all)
     form = hidden_fields(fetch(app, page).body, action)
     store.pause(**target, **NIGHT_SHIFT)
-    with mock.patch.object(store, "pause", wraps=store.pause) as overridden:
-        assert "'night-shift' set without an end" in fetch(app, "/act", {**form, "hours": "1"}).text
-    overridden.assert_called_once()
+    refusal = fetch(app, "/act", {**form, "hours": "1"})
+    assert refusal.status == 409
+    assert "replaces the pause by night-shift (“wrong prices”) , which has no end" in refusal.text

@@ -55,8 +55,8 @@ edit(
 )
 edit(
     "dashboard_cancels_every_run",
-    "dashboard._actions:_cancel",
-    "_slot(form)",
+    "dashboard._actions.runs:cancel",
+    "named_slot(form)",
     "None",
     FailingTest("integration/dashboard/test_actions.py::test_cancel_affects_only_the_chosen_run"),
 )

@@ -1,0 +1,187 @@
+"""Carry out the actions that an authorized user submits.
+
+`ACTIONS` maps the `act` field of a form to the action's function, permissions and texts. `_app` has checked the
+permissions and the CSRF token before it calls such a function.
+
+Each action keeps to what its form showed. If that has changed, it raises `StaleFormError` and changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from leaselib.dashboard._actions import removals, repairs, runs, settings
+from leaselib.dashboard._actions.submission import ActionResult, Submission
+from leaselib.stores import Store
+
+RERUN_PERMISSIONS = ("run", "rerun")
+DISMISS_PERMISSIONS = ("purge", "dismiss")
+LOST_SLOTS_PAGE = "./?filter=lost"
+
+
+@dataclass(frozen=True)
+class Action:
+    """An action's implementation and its texts.
+
+    Attributes:
+        perform: Carries out the action. Its result decides what the user sees next: the page of a `Run`, the URL of a
+            `Redirect`, a `RepairPlan` to confirm, or a string as a message. None leads to `page`, with `confirmation`.
+        permissions: The actions that `authorize` must all allow. Reruns and moves include `run`, and dismissals and
+            deletions include `purge`, so a policy that denies `run` or `purge` denies those as well.
+        page: The page that shows the result. None means the job's page.
+        is_bulk: Whether the action changes many jobs. It is then authorized for `ALL_JOBS`, whatever the form names.
+    """
+
+    perform: Callable[[Store, Submission], ActionResult]
+    permissions: tuple[str, ...]
+    title: str
+    button: str
+    confirmation: str
+    page: str | None = None
+    is_bulk: bool = False
+
+
+ACTIONS = {
+    "run": Action(
+        perform=runs.run_now,
+        permissions=("run",),
+        title="Run now",
+        button="Start run",
+        confirmation="Run started.",
+    ),
+    "rerun": Action(
+        perform=runs.rerun,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun",
+        button="Run again for this scheduled time",
+        confirmation="Rerun started.",
+    ),
+    "pause": Action(
+        perform=settings.pause,
+        permissions=("pause",),
+        title="Pause",
+        button="Pause job",
+        confirmation="Job paused.",
+    ),
+    "resume": Action(
+        perform=settings.resume,
+        permissions=("resume",),
+        title="Resume",
+        button="Resume job",
+        confirmation="Job resumed.",
+    ),
+    "reschedule": Action(
+        perform=settings.reschedule,
+        permissions=("reschedule",),
+        title="Change schedule",
+        button="Save schedule",
+        confirmation="Schedule changed.",
+    ),
+    "cancel": Action(
+        perform=runs.cancel,
+        permissions=("cancel",),
+        title="Cancel",
+        button="Cancel this run",
+        confirmation="Cancellation requested.",
+    ),
+    "purge": Action(
+        perform=removals.purge,
+        permissions=("purge",),
+        title="Delete history",
+        button="Delete all finished runs",
+        confirmation="History deleted. The next run finds no ctx.previous.",
+    ),
+    "delete": Action(
+        perform=removals.delete,
+        permissions=("purge", "delete"),
+        title="Delete job",
+        button="Delete the job and its runs",
+        confirmation="Job deleted.",
+    ),
+    "move": Action(
+        perform=runs.move_to_now,
+        permissions=("run", "reschedule"),
+        title="Move to now",
+        button="Move the one-off",
+        confirmation="One-off moved to now.",
+    ),
+    "rerun_missing": Action(
+        perform=repairs.repair,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun missing work",
+        button="Show the plan",
+        confirmation="Reruns queued.",
+    ),
+    "rerun_all_missing": Action(
+        perform=repairs.repair,
+        permissions=RERUN_PERMISSIONS,
+        title="Rerun missing work",
+        button="Show the plan",
+        confirmation="Reruns queued.",
+        page="failures",
+        is_bulk=True,
+    ),
+    "stop_repair": Action(
+        perform=repairs.stop,
+        permissions=("cancel",),
+        title="Stop the repair",
+        button="Drop the queued reruns",
+        confirmation="Queued reruns dropped.",
+    ),
+    "stop_all_repairs": Action(
+        perform=repairs.stop,
+        permissions=("cancel",),
+        title="Stop the repair",
+        button="Drop the queued reruns",
+        confirmation="Queued reruns dropped.",
+        page="repair",
+        is_bulk=True,
+    ),
+    "dismiss": Action(
+        perform=removals.dismiss_lost,
+        permissions=DISMISS_PERMISSIONS,
+        title="Dismiss lost slots",
+        button="Dismiss the slots",
+        confirmation="Lost slots dismissed.",
+    ),
+    "dismiss_failure": Action(
+        perform=removals.dismiss_slot,
+        permissions=DISMISS_PERMISSIONS,
+        title="Dismiss",
+        button="Dismiss this slot",
+        confirmation="Slot dismissed.",
+    ),
+    "dismiss_failures": Action(
+        perform=removals.dismiss_failed,
+        permissions=DISMISS_PERMISSIONS,
+        title="Dismiss failed slots",
+        button="Dismiss the slots",
+        confirmation="Failed slots dismissed.",
+    ),
+    "dismiss_all": Action(
+        perform=removals.dismiss_lost_in_list,
+        permissions=DISMISS_PERMISSIONS,
+        title="Dismiss all lost slots",
+        button="Dismiss the slots",
+        confirmation="Lost slots dismissed.",
+        page=LOST_SLOTS_PAGE,
+        is_bulk=True,
+    ),
+    "pause_handler": Action(
+        perform=settings.pause_handler,
+        permissions=("pause",),
+        title="Pause",
+        button="Pause handler",
+        confirmation="Handler paused.",
+        page="handlers",
+    ),
+    "resume_handler": Action(
+        perform=settings.resume_handler,
+        permissions=("resume",),
+        title="Resume",
+        button="Resume handler",
+        confirmation="Handler resumed.",
+        page="handlers",
+    ),
+}

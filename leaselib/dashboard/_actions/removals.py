@@ -1,0 +1,82 @@
+"""Dismiss missing work, and delete jobs or their history."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from leaselib._model.records import JobState
+from leaselib._monitoring.display import pluralize
+from leaselib._operations.bulk import BulkActions
+from leaselib._operations.dismissing import Dismissing
+from leaselib._util.logs import get_logger
+from leaselib.dashboard._actions.slots import chosen_slot
+from leaselib.dashboard._actions.submission import StaleFormError, Submission
+from leaselib.dashboard._http import parse_int
+from leaselib.dashboard._scope import JobScope
+from leaselib.errors import StoreError
+from leaselib.stores import DEFAULT_TIMEOUT_S, Store
+
+_log = get_logger("leaselib.dashboard")
+
+
+def dismiss_slot(store: Store, form: Submission) -> None:
+    if not store.dismiss(form.job, chosen_slot(store, form), reason=form.reason, actor=form.actor):
+        raise StaleFormError("This slot is no longer listed as failed or lost.")
+
+
+def dismiss_lost(store: Store, form: Submission) -> None:
+    form.check_unchanged(store)
+    if not store.dismiss(form.job, reason=form.reason, actor=form.actor):
+        raise StaleFormError("This job has no lost slots any more.")
+
+
+def dismiss_failed(store: Store, form: Submission) -> None:
+    form.check_unchanged(store)
+    action = Dismissing(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    if not action.dismiss_failures(form.job):
+        raise StaleFormError("This job has no failed slots any more.")
+
+
+def dismiss_lost_in_list(store: Store, form: Submission) -> str | None:
+    """Dismiss the lost slots of a list's jobs. Spare each job that has lost a slot since the list was shown.
+
+    Refusing the whole form instead would make it useless in a store where some job loses a slot every few seconds.
+    """
+    listed = form.permitted(JobScope(search=form.fields.get("q", ""), only_lost=True).selection(store))
+    shown_ms = parse_int(form.fields.get("shown", ""))
+    spared: set[str] = set()
+
+    def was_shown(job: JobState) -> bool:
+        if not listed.matches(job):
+            return False
+        if shown_ms is not None and (job.facts.lost_at_ms or 0) > shown_ms:
+            spared.add(job.job)
+        return job.job not in spared
+
+    bulk = BulkActions(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    result = bulk.dismiss(replace(listed, where=was_shown))
+    omissions = []
+    if spared:
+        jobs = pluralize(len(spared), "job")
+        omissions.append(f"Left out: {jobs} whose lost slots have changed since the page was loaded.")
+    try:
+        result.raise_errors("dismiss")
+    except StoreError as error:
+        _log.warning("%s", error)
+        omissions.append("Some jobs could not be read or changed. The server log names them.")
+    if not result.matched and not omissions:
+        raise StaleFormError("There is nothing left that you may dismiss.")
+    if result.changed and not omissions:
+        return None
+    return " ".join([f"Dismissed the lost slots of {pluralize(result.changed, 'job')}.", *omissions])
+
+
+def purge(store: Store, form: Submission) -> None:
+    form.check_unchanged(store)
+    store.purge_and_log(form.job, reason=form.reason, actor=form.actor)
+
+
+def delete(store: Store, form: Submission) -> None:
+    form.check_unchanged(store)
+    if not store.delete_job_and_log(form.job, reason=form.reason, actor=form.actor):
+        raise StaleFormError("This job does not exist. It may have been deleted already.")

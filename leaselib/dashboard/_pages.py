@@ -1,0 +1,210 @@
+"""Build the page that answers a request: read its data through `_queries`, and render it with `_views`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from http import HTTPStatus
+
+from leaselib._monitoring.handler_jobs import HandlerJobState
+from leaselib._monitoring.listing import JOB_FILTERS
+from leaselib._monitoring.views import JobView
+from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.timeparse import parse_time
+from leaselib._util.validation import check_name
+from leaselib.dashboard._actions import ACTIONS
+from leaselib.dashboard._actions.settings import HANDLER_PREFIX
+from leaselib.dashboard._actions.submission import Submission
+from leaselib.dashboard._addresses import HandlerSelection, ListSelection, UpcomingSelection
+from leaselib.dashboard._html import Html, element
+from leaselib.dashboard._http import HttpError, Redirect, parse_int
+from leaselib.dashboard._queries import MAX_PAGES, Queries
+from leaselib.dashboard._repairs import RepairAddress
+from leaselib.dashboard._views.audit import audit_page
+from leaselib.dashboard._views.components import run_url
+from leaselib.dashboard._views.failures import failures_page
+from leaselib.dashboard._views.forms import Forms
+from leaselib.dashboard._views.handler_jobs import handler_jobs_page
+from leaselib.dashboard._views.handlers import handler_forms, handlers_page
+from leaselib.dashboard._views.instances import instances_page
+from leaselib.dashboard._views.job import JobRuns, job_page
+from leaselib.dashboard._views.job_forms import JobForms
+from leaselib.dashboard._views.jobs import home_page, jobs_page
+from leaselib.dashboard._views.layout import Page, refusal_page
+from leaselib.dashboard._views.repair import progress_page
+from leaselib.dashboard._views.run import run_page, slot_page
+from leaselib.dashboard._views.slot_forms import gap_forms, slot_search
+from leaselib.dashboard._views.store import store_page
+from leaselib.dashboard._views.upcoming import start_form, upcoming_page
+from leaselib.dashboard._zones import format_in_zone, zone_of
+from leaselib.errors import ConfigurationError
+from leaselib.stores import ALL_JOBS
+
+Query = Mapping[str, str]
+
+
+class Pages:
+    """Builds a page for one request. `forms_for` gives the viewer's forms for a job, a handler or `ALL_JOBS`."""
+
+    def __init__(self, queries: Queries, forms_for: Callable[[str], Forms], store_label: str, *, details: bool) -> None:
+        self.now = queries.now()
+        self._queries = queries
+        self._forms_for = forms_for
+        self._store_label = store_label
+        self._details = details
+
+    def jobs(self, query: Query) -> Page:
+        forms = self._forms_for(ALL_JOBS)
+        if not any(query.get(name, "").strip() for name in ("filter", "q", "page")):
+            return home_page(*self._queries.home(self.now), self.now, forms, details=self._details)
+        job_filter = query.get("filter") or "all"
+        if job_filter not in JOB_FILTERS:
+            message = f"Unknown filter {job_filter!r:.100}. Use one of {', '.join(JOB_FILTERS)}."
+            raise HttpError(HTTPStatus.BAD_REQUEST, message)
+        selection = ListSelection(job_filter, query.get("q", "").strip(), _page_number(query))
+        return jobs_page(self._queries.job_list(selection, self.now), self.now, forms, details=self._details)
+
+    def handlers(self, _query: Query) -> Page:
+        return handlers_page(self._queries.handlers(), self.now, self._forms_for, details=self._details)
+
+    def upcoming(self, query: Query) -> Page:
+        if _is_handler_search(query):
+            return self._handler_jobs("waiting", query)
+        page_number = min(_page_number(query), MAX_PAGES)
+        typed = query.get("from", "").strip()
+        selection = UpcomingSelection(query.get("handler", ""), typed, page_number, zone_of(query))
+        try:
+            start = parse_time(typed, self.now, zone=selection.zone) if typed else None
+            page = self._queries.upcoming(selection, start)
+        except ConfigurationError as error:
+            form = element("div", start_form(selection), class_="heading")
+            return refusal_page("Upcoming runs", str(error), form, None, HTTPStatus.BAD_REQUEST)
+        return upcoming_page(selection, start, page, self.now, details=self._details)
+
+    def running(self, query: Query) -> Page:
+        return self._handler_jobs("running", query)
+
+    def finished(self, query: Query) -> Page:
+        return self._handler_jobs("finished", query)
+
+    def _handler_jobs(self, state: HandlerJobState, query: Query) -> Page:
+        try:
+            handler = check_name("handler", query.get("handler", ""))
+        except ConfigurationError as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
+        selection = HandlerSelection(state, handler, query.get("q", "").strip(), min(_page_number(query), MAX_PAGES))
+        found = self._queries.handler_jobs(selection, self.now, details=self._details)
+        return handler_jobs_page(selection, found, self.now, details=self._details)
+
+    def failures(self, query: Query) -> Page:
+        if _is_handler_search(query):
+            return self._handler_jobs("failed", query)
+        handler = query.get("handler", "")
+        failures = self._queries.handler_failures(handler, self.now) if handler else self._queries.failure_overview()
+        return failures_page(failures, handler, self.now, self._forms_for(ALL_JOBS), details=self._details)
+
+    def repair(self, query: Query) -> Page:
+        job = query.get("job", "")
+        if job:
+            self._find_job(job)
+        address = RepairAddress.parse(query, job)
+        try:
+            report = self._queries.repair_progress(address)
+        except ConfigurationError as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from error
+        return progress_page(report, address, self._forms_for(job or ALL_JOBS), details=self._details)
+
+    def job(self, query: Query) -> Page:
+        job = self._find_job(query.get("name", ""))
+        recent = self._queries.history(job, self.now)
+        history = JobRuns(recent, self._queries.failures(job, recent.runs), query.get("filter") == "failed")
+        return job_page(job, history, self.now, self._job_forms(job, {}), details=self._details)
+
+    def run(self, query: Query) -> Page:
+        job = self._find_job(query.get("job", ""))
+        slot_ms = parse_int(query.get("slot", ""))
+        if slot_ms is not None:
+            slot, forms = from_ms(slot_ms), self._job_forms(job, {})
+            if report := self._queries.run_report(job, slot):
+                return run_page(report, self.now, forms, details=self._details)
+            if self._queries.is_slot_without_run(job, slot, self.now):
+                return slot_page(slot, self._queries.reruns(job, slot), self.now, forms)
+        message = "This run does not exist or cannot be read. Old runs are deleted as newer ones are added."
+        raise HttpError(HTTPStatus.NOT_FOUND, message, job.name)
+
+    def slot(self, query: Query) -> Page | Redirect:
+        """Lead to the page of the slot whose time the viewer has typed."""
+        job = self._find_job(query.get("job", ""))
+        try:
+            slot = parse_time(query.get("time", ""), self.now, upcoming=False, zone=zone_of(query))
+        except ConfigurationError as error:
+            message = str(error)
+        else:
+            if self._queries.run_report(job, slot) or self._queries.is_slot_without_run(job, slot, self.now):
+                return Redirect(run_url(job.name, slot))
+            message = f"The job has no past slot at {format_in_zone(slot, zone_of(query))}."
+        form = slot_search(self._job_forms(job, query))
+        return refusal_page("Find a slot", message, form, job.name, HTTPStatus.BAD_REQUEST)
+
+    def instances(self, query: Query) -> Page:
+        return instances_page(self._queries.fleet(), _page_number(query), self.now)
+
+    def store(self, _query: Query) -> Page:
+        return store_page(self._store_label, self._queries.store_report())
+
+    def audit_log(self, _query: Query) -> Page:
+        return audit_page(self._queries.audit_log(self.now), self.now, details=self._details)
+
+    def form_again(self, action: str, submission: Submission) -> Html | None:
+        """Return a submitted form as its page would show it now, with the user's input. It may no longer exist."""
+        target, fields = submission.job, submission.fields
+        if ACTIONS[action].page == "handlers":
+            pause = self._queries.handler_pause(target.removeprefix(HANDLER_PREFIX), self.now)
+            return handler_forms(pause, self.now, replace(self._forms_for(target), submitted=fields))[action]
+        job = None if ACTIONS[action].is_bulk else self._queries.job(target, self.now)
+        if job is None:
+            return None
+        forms = self._job_forms(job, fields)
+        if "slot" not in fields:
+            return forms.by_action().get(action)
+        for gap in self._queries.history(job, self.now).gaps:
+            if to_ms(gap.first) == parse_int(fields["slot"]):
+                return gap_forms(forms, gap).get(action)
+        return None
+
+    def _find_job(self, name: str) -> JobView:
+        job = self._queries.job(name, self.now)
+        if job is None:
+            similar = self._queries.similar_name(name)
+            hint = f"Did you mean {similar!r}?" if similar else "Search the job list for it."
+            raise HttpError(HTTPStatus.NOT_FOUND, f"Unknown job {name!r:.200}. {hint}")
+        return job
+
+    def _job_forms(self, job: JobView, submitted: Query) -> JobForms:
+        token_for = self._forms_for(job.name).token_for
+        return JobForms(job.name, token_for, submitted, job, self.now, self._queries.pauses_behind(job))
+
+
+ROUTES: dict[str, Callable[[Pages, Query], Page | Redirect]] = {
+    "": Pages.jobs,
+    "job": Pages.job,
+    "run": Pages.run,
+    "slot": Pages.slot,
+    "handlers": Pages.handlers,
+    "upcoming": Pages.upcoming,
+    "running": Pages.running,
+    "finished": Pages.finished,
+    "failures": Pages.failures,
+    "repair": Pages.repair,
+    "instances": Pages.instances,
+    "store": Pages.store,
+    "audit": Pages.audit_log,
+}
+
+
+def _is_handler_search(query: Query) -> bool:
+    return bool(query.get("handler") and query.get("q", "").strip())
+
+
+def _page_number(query: Query) -> int:
+    return parse_int(query.get("page", "")) or 1

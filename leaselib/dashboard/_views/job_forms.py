@@ -1,0 +1,207 @@
+"""The forms that apply to a whole job. Each says beforehand which work it repeats or drops."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from leaselib._model.handler_pauses import PausesByHandler
+from leaselib._model.slots import read_schedule
+from leaselib._monitoring.display import PURGE_WARNING, format_failed_count, format_slot_count, pluralize
+from leaselib._monitoring.rerun_advice import success_covers_missed
+from leaselib._monitoring.views import JobView
+from leaselib._util.clock import to_ms
+from leaselib.dashboard._actions.settings import cron_zone
+from leaselib.dashboard._html import Html, element, join
+from leaselib.dashboard._scope import JobScope
+from leaselib.dashboard._snapshots import AspectName, is_one_off, take_snapshot
+from leaselib.dashboard._views.components import note
+from leaselib.dashboard._views.forms import Forms, hidden, hidden_fields, zone_name
+from leaselib.schedules import At, Cron
+
+DISMISS_NOTE = "Dismissed slots do not run, and are no longer listed. Their queued reruns are dropped."
+EARLY_START_NOTE = "The one-off starts now instead of at its time. If all threads are busy, it stays due."
+HANDLER_PAUSE_NOTE = "Its handler is paused too, so the job still waits for the end of that pause."
+HUNG_CALL_NOTE = "A call of this job is hung. Restart its instance first, or the work may be done twice."
+NO_REPAIR_NOTE = "This is an extra run. It repairs no failed or lost slot, so rerun those instead."
+WITHDRAWAL_NOTE = "The one-off will not run, until its code gets a new time or you change its schedule."
+REPEATED_ONE_OFF_NOTE = "This one-off has already succeeded, so its work will be done again."
+
+
+@dataclass(frozen=True)
+class JobForms(Forms):
+    """The forms on the pages of a job and its runs. `pauses` has those that hold the job besides its own."""
+
+    job: JobView
+    now: datetime
+    pauses: PausesByHandler = field(default_factory=PausesByHandler)
+
+    def by_action(self) -> dict[str, Html | None]:
+        """Return the forms of the job's toolbar in their order."""
+        job = self.job
+        resume = self._resume_form()
+        if job.removed:
+            return {"resume": resume, "purge": self._purge_form()}
+        return {
+            **self._run_forms(),
+            "dismiss_failures": self._dismiss_failed_form(),
+            "dismiss": self._dismiss_lost_form(),
+            "resume": resume,
+            "pause": self._pause_form(),
+            "reschedule": self._reschedule_form(),
+            "cancel": self._withdrawal_form(),
+            "purge": self._purge_form(),
+            "delete": self._delete_form(),
+        }
+
+    def snapshot(self, *aspects: AspectName) -> Html:
+        """Return the hidden fields that make a form fail once one of these aspects of the job has changed."""
+        return hidden_fields(take_snapshot(self.job, *aspects))
+
+    def hang_warning(self) -> Html:
+        """Return what each form that starts a run needs in case a call of the job is hung, or hangs meanwhile."""
+        return join(note(HUNG_CALL_NOTE) if self.job.hung_calls_on else None, self.snapshot("hung"))
+
+    def _run_forms(self) -> dict[str, Html | None]:
+        """Return the forms that start runs.
+
+        If a one-off or a job with `covers_missed` needs a rerun, "Run now" and a repair would do the same work. Offer
+        only the repair then, or "Run now" if the user may not start a repair.
+        """
+        job, snapshot = self.job, join(self.hang_warning(), self.snapshot("one_off"))
+        if job.waiting_one_off or self._waiting_slot_in_code():
+            early_start = None if job.paused else self.form("run", note(EARLY_START_NOTE), snapshot)
+            timing = "when its pause ends" if job.paused else "now"
+            move = self.form("move", note(f"The one-off runs {timing} instead of at its time."), snapshot)
+            return {"run": early_start, "move": move if job.waiting_one_off else None}
+        if not job.needs_rerun:
+            return {"run": self.form("run", self._repetition_note(), snapshot)}
+        repair = self.plan_button("Rerun missing work", JobScope(job.name))
+        if success_covers_missed(job) or is_one_off(job):
+            return {"rerun_missing": repair} if repair else {"run": self.form("run", snapshot)}
+        return {"rerun_missing": repair, "run": self.form("run", note(NO_REPAIR_NOTE), snapshot)}
+
+    def _waiting_slot_in_code(self) -> datetime | None:
+        """Return the time of a one-off in code, if it is still to come."""
+        schedule = read_schedule(self.job.schedule)
+        if self.job.handler is None and isinstance(schedule, At) and schedule.when > self.now:
+            is_one_off_in_code = any(isinstance(read_schedule(one.schedule), At) for one in self.job.versions)
+            return schedule.when if is_one_off_in_code else None
+        return None
+
+    def _withdrawal_form(self) -> Html | None:
+        """Return the form that cancels a waiting one-off in code. A stored one has "Delete job" instead."""
+        slot = self._waiting_slot_in_code()
+        if slot is None or not self.token_for("delete"):
+            return None
+        fields = note(WITHDRAWAL_NOTE), hidden("slot", to_ms(slot)), self.snapshot("one_off")
+        return self.form("cancel", *fields, button=element("button", "Cancel the one-off"))
+
+    def _repetition_note(self) -> Html | None:
+        is_done = is_one_off(self.job) and self.job.state == "success" and not self.job.waiting_one_off
+        return note(REPEATED_ONE_OFF_NOTE) if is_done else None
+
+    def _dismiss_failed_form(self) -> Html | None:
+        job = self.job
+        if job.failed_slots:
+            extent = f"This dismisses {_count_failed(job)}."
+            if job.queued_reruns:
+                extent = f"This dismisses {_count_failed(job)}, and any further ones that wait for a rerun."
+        elif job.failed and job.failures and not job.lost:  # An extra run has failed, or each slot waits for a rerun.
+            extent = "The job will no longer count as failed."
+        else:
+            return None
+        return self.form("dismiss_failures", note(f"{extent} {DISMISS_NOTE}"), self.snapshot("failed"))
+
+    def _dismiss_lost_form(self) -> Html | None:
+        if not self.job.lost:
+            return None
+        text = f"This dismisses {_count_lost(self.job)}. {DISMISS_NOTE}"
+        return self.form("dismiss", note(text), self.snapshot("lost"))
+
+    def _resume_form(self) -> Html | None:
+        job, now_ms = self.job, to_ms(self.now)
+        hold = self.pauses.hold_of(job.handler or "", job.name)
+        is_held = hold is not None and hold.is_active(now_ms)
+        if not job.has_own_pause and not is_held:
+            return None
+        handler_pause = self.pauses.own.get(job.handler or "")
+        return self.form(
+            "resume",
+            note("This ends the pause of all jobs only for this job.") if is_held else None,
+            note(HANDLER_PAUSE_NOTE) if handler_pause is not None and handler_pause.is_active(now_ms) else None,
+            self.snapshot("pause"),
+        )
+
+    def _pause_form(self) -> Html | None:
+        job = self.job
+        effect = "The slots within the pause are skipped. Queued reruns wait, and an active run continues."
+        if job.waiting_one_off:
+            effect = "The one-off waits for the end of the pause. If it exceeds its max_late, it needs a rerun."
+        elif self._waiting_slot_in_code():
+            effect = "If the one-off's time is within the pause, it is skipped, and does not run afterwards."
+        current = job.paused if job.has_own_pause else None
+        return self.pause_form("pause", effect, current, self.now, self.snapshot("pause"))
+
+    def _reschedule_form(self) -> Html | None:
+        job = self.job
+        if is_one_off(job):
+            # The field starts empty, because the schedule's text is in UTC, whichever zone the page shows.
+            label, current = join("New time in ", zone_name(), ", such as “in 2h” or “tomorrow 09:00”."), ""
+        else:
+            examples = "Schedule, such as “every 5 min” or “0 6 * * 1-5”. Without a zone, a cron expression is in "
+            label, current = join(examples, cron_zone(job) or zone_name(), "."), _as_typed(job.schedule)
+        if job.handler is None:
+            label = join(label, " Leave empty to use the schedule in code.")
+        return self.form(
+            "reschedule",
+            self._repetition_note(),
+            self.time_field("schedule", label, current, required=job.handler is not None),
+            self.snapshot("schedule", "one_off"),
+            button=element("button", "Preview the next runs", name="preview", value="1"),
+        )
+
+    def _purge_form(self) -> Html | None:
+        job = self.job
+        sentences = ["This deletes the finished runs with their errors and logs."]
+        if job.failed_slots:
+            sentences.append(
+                f"It also drops {_count_failed(job)} from the missing work, so no repair reruns that work."
+            )
+        elif job.failures and job.queued_reruns:
+            sentences.append("It also drops the failed slots from the missing work.")
+        if job.handler is None and not (job.has_instance or job.paused or job.removed):
+            sentences.append("No running instance has the job, so it also leaves the lists.")
+        sentences += ["It cannot be undone.", PURGE_WARNING]
+        return self.form("purge", note(" ".join(sentences)), self.snapshot("failed"))
+
+    def _delete_form(self) -> Html | None:
+        job = self.job
+        if job.handler is None:
+            return None
+        sentences = ["The one-off will not run." if job.waiting_one_off else "The job will not run again."]
+        dropped = [
+            _count_failed(job) if job.failed_slots else None,
+            _count_lost(job) if job.lost else None,
+            pluralize(job.queued_reruns, "queued rerun") if job.queued_reruns else None,
+        ]
+        if any(dropped):
+            sentences.append(f"This also drops its missing work: {', '.join(filter(None, dropped))}.")
+        sentences.append("It cannot be undone.")
+        return self.form("delete", note(" ".join(sentences)), self.snapshot("schedule", "one_off", "failed", "lost"))
+
+
+def _count_failed(job: JobView) -> str:
+    return "1 failed slot" if len(job.failed_slots) == 1 else f"{format_failed_count(job)} failed slots"
+
+
+def _count_lost(job: JobView) -> str:
+    return format_slot_count(sum(lost.count for lost in job.lost), "lost slot")
+
+
+def _as_typed(description: str | None) -> str:
+    """Return a schedule as a user would type it, or an empty text if it is custom or unknown."""
+    schedule = read_schedule(description)
+    if isinstance(schedule, Cron) and description == f"cron {schedule.expression!r} {schedule.tz}":
+        return f"{schedule.expression} {schedule.tz}"  # The short form suffices for a cron without further options.
+    return "" if schedule is None else schedule.describe()

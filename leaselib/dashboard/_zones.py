@@ -1,0 +1,31 @@
+"""Read typed times in the zone in which the page showed its times.
+
+The server renders UTC, and `static/timezone.js` can convert a page to the viewer's zone. That script also writes the
+zone's name into a hidden field of each form that takes a time. The server's own zone never applies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime, timezone, tzinfo
+
+from leaselib._util.parsing import ParseError
+from leaselib._util.timeparse import load_zone
+
+ZONE_FIELD = "zone"
+DEFAULT_ZONE = "UTC"
+
+
+def zone_of(fields: Mapping[str, str]) -> str:
+    """Return the name of the zone of a submitted form."""
+    return fields.get(ZONE_FIELD) or DEFAULT_ZONE
+
+
+def format_in_zone(instant: datetime, zone_name: str) -> str:
+    """Format a time for a message. Use UTC if the server does not know the zone."""
+    zone: tzinfo
+    try:
+        zone = load_zone(zone_name)
+    except ParseError:
+        zone = timezone.utc
+    return f"{instant.astimezone(zone):%Y-%m-%d %H:%M:%S %Z}"
