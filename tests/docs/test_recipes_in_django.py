@@ -48,7 +48,7 @@ def test_new_project_mails_a_failure_before_run_here_exits(project, mail_server)
 
 def test_recipes_run_on_the_django_scheduler(project):
     settings = "INSTALLED_APPS = ['leaselib.integrations.django']\nLEASELIB = {'URL': 'memory://'}\nUSE_TZ = True"
-    project.write("recipe_settings.py", settings)
+    project.write("recipe_settings.py", f"{settings}\nTIME_ZONE = 'UTC'")
     project.environment["DJANGO_SETTINGS_MODULE"] = "recipe_settings"
     options = [
         "-Werror::DeprecationWarning",
