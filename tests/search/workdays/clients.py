@@ -160,7 +160,22 @@ class Clients:
     def run_now(self, action):
         wait = REQUEST_WAIT_MS / 1_000
         job = action.job
-        self._call("run", lambda store: store.run_now(job, wait=wait), repeats=False, job=job, slot_ms=None)
+        call = self._call("run", lambda store: store.run_now(job, wait=wait), repeats=False, job=job, slot_ms=None)
+        self._note_edit(call)
+
+    def _note_edit(self, call):
+        """Let a call count as an edit if it has moved or deleted a waiting one-off, as `run_now` and `cancel` do."""
+        if call["name"] not in self._world.definitions:
+            return
+        stored = self._world.definitions[call["name"]]
+        if stored is None:
+            call.update(method="delete_job", error=None)
+            return
+        _, start_ms, edition = stored
+        put = next(one for one in self._calls if one["method"] == "put_job" and one["edition"] == edition)
+        call.update(
+            method="reschedule", error=None, edition=edition, definition=put["definition"] | {"start_ms": start_ms}
+        )
 
     def rerun(self, action):
         """Rerun a lost slot or any other past one, whatever became of it."""
@@ -263,7 +278,7 @@ class Clients:
         self._call("dismiss_failures", lambda store: self._run_command(store, *arguments), job=job)
 
     def cancel(self, action):
-        self._call("cancel", lambda store: store.cancel(action.job), job=action.job)
+        self._note_edit(self._call("cancel", lambda store: store.cancel(action.job), job=action.job))
 
     def cancel_all(self, action):
         self._call("cancel", lambda store: store.cancel_all())

@@ -31,6 +31,10 @@ def from_ms(time_ms):
     return datetime.fromtimestamp((START_MS + time_ms) / 1_000, timezone.utc)
 
 
+def _time_of_one_off(text):
+    return datetime.fromisoformat(text.removeprefix("at ").replace("Z", "+00:00"))
+
+
 def sleep_ms(duration_ms):
     time.sleep(max(0, duration_ms) / 1_000)
 
@@ -62,6 +66,8 @@ class World:
             `duplicate`, and `hold`, which delivers a batch after its sender has given up.
         records: The latest `record` entry of each job.
         attempts: The `attempt` entry of each token that has won. Its `leases` are the periods of a live lease.
+        definitions: For a sender, the `Definition` fields and the edition of the job that it stored last, or None if it
+            has deleted the job.
         broken_jobs: The jobs whose handlers fail.
         fixed_jobs: The jobs whose handlers no longer fail at random.
         hangs_ms: For a job, how long its next call ignores every signal.
@@ -76,6 +82,7 @@ class World:
         self.journal = []
         self.faults = Counter()
         self.batch_jobs = set()
+        self.definitions = {}
         self.last_activity_ms = 0
         self.shared = SharedStore(*store_arguments)
         self.records = {}
@@ -196,6 +203,12 @@ class World:
                 self.log("request", job=request.job, sender=sender, id=key.removeprefix("request:"))
             elif key == "stored" and value:
                 self.log("definition", job=request.job, sender=sender)
+                stored = json.loads(value)
+                if stored["schedule"] not in self._schedules:  # `run_now` has chosen the time of a one-off.
+                    self._schedules[stored["schedule"]] = [0, to_ms(_time_of_one_off(stored["schedule"]))]
+                self.definitions[sender] = *self._schedules[stored["schedule"]], stored["kwargs"].get("edition")
+            elif key == "stored":
+                self.definitions[sender] = None
 
     def _observe_claim(self, sender, request, response):
         run = {"job": request.job, "slot_ms": request.slot_ms - START_MS}
