@@ -117,6 +117,7 @@ def test_audit_log_is_newest_first(cli, db):
 def redis_owner_and_reader():
     with redis_servers.RedisServer() as server:
         commands = ["+eval", "+evalsha", "+time", "+get", "+hget", "+hmget", "+smembers", "+zrevrangebyscore"]
+        commands += ["+zrangebyscore", "+zrangebylex", "+zlexcount", "+zcount", "+scard"]
         server.client().execute_command("ACL", "SETUSER", "reader", "on", ">pw", "~leaselib:*", "-@all", *commands)
         yield server.url(), server.url().replace("://", "://reader:pw@")
 
