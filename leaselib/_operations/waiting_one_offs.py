@@ -76,7 +76,7 @@ class OneOffsInCode(Action):
             changes: MetadataChanges = {"schedule": list(override), "overrides": _schedule_in_code(self._store, state)}
             if state.facts.due_ms is not None:
                 changes["due"] = slot_ms if slot_ms > now_ms else None
-            return Change(changes, state.facts.expected("version", "since", "due", "schedule"))
+            return Change(changes, state.facts.expected("since", "due", "schedule"))
 
         is_changed = update_job(self._store, job, plan, timeout=self._timeout)
         if is_changed:

@@ -7,7 +7,13 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.support.waiting import until
-from tests.system.backups.manual import EMPTIED_WITH_TABLES, output_of, run_command, run_span, run_spans
+from tests.system.backups.manual import (
+    EMPTIED_WITH_TABLES,
+    cancel_and_delete,
+    output_of,
+    run_command,
+    run_span,
+)
 from tests.system.backups.procedures import RestoreOperator, before_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -92,7 +98,7 @@ class LiteralOperator(RestoreOperator):
         export = output_of(text, "leaselib export", url)
         for job, user_id in re.findall(r'"name": "(\w+:(\d+))"', export):
             if int(user_id) not in self.site.users:
-                run_spans(text, "STORE JOB", STORE=url, JOB=job)
+                cancel_and_delete(text, url, job)
 
     def reconcile(self, step, url):
         if step.startswith("List the paused jobs"):

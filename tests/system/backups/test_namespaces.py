@@ -16,6 +16,7 @@ from tests.system.backups.databases import ExportFile, PostgresDatabase, SQLiteD
 from tests.system.backups.manual import (
     EMPTIED_WITH_TABLES,
     PAGE,
+    cancel_and_delete,
     linked_headings,
     output_of,
     run_command,
@@ -152,7 +153,7 @@ class NamespaceOperator(RestoreOperator):
     def delete_orphans(self, text, url):
         # The backup of the tables is older than Bob's row.
         for job in re.findall(r'"name": "(\w+:\w+:2)"', output_of(text, "leaselib export", url)):
-            run_spans(text, "STORE JOB", STORE=url, JOB=job)
+            cancel_and_delete(text, url, job)
 
     def _rerun_invoice(self, url):
         job = f"{self.site.namespace}:invoice:1"
