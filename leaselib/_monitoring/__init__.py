@@ -1,6 +1,7 @@
 """Views of a store for the CLI, the dashboard and metrics. This package only reads.
 
-Start with `overview`, which builds a `JobView` from a job's record and its instances.
+Start with `overview`, which builds a `JobView` from a job's record and its instances. `problems` decides what is
+wrong with a job, and `fleet_problems` what is wrong with all of them.
 
 This package uses these terms besides those in the glossary of `docs/architecture.md`:
 

@@ -32,8 +32,8 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     if unrunnable := job.state.facts.unrunnable_cause:
         return Cause(f"An instance with {subject} cannot run this job: {unrunnable}")
     if len(job.hung_instances) == len(running):
-        names = ", ".join(sorted(instance.name for instance in running))
-        return Cause(f"Too many calls of {subject} are hung. Restart {names}{remedies.WHY_AND_WHEN_TO_RESTART}")
+        restart = remedies.advise_ending_hung_calls(instance.name for instance in running)
+        return Cause(f"Too many calls of {subject} are hung. {restart}")
     first_start = min(instance.since for instance in running)
     if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):
         return Cause(f"No instance with {subject} was running at the time. One started at {format_utc(first_start)}.")

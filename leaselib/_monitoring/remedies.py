@@ -14,6 +14,7 @@ BACKLOG = (
     "max_workers."
 )
 NO_INSTANCE = "Start an instance that has the job or its handler."
+DISAGREEMENT = "This is normal during a deploy. Otherwise, make the definitions match."
 NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempts allows no further one."
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
@@ -22,7 +23,6 @@ BEFORE_THE_FIX = (
     "If your fix could wake several calls of one run, each will do the work, so you may need to stop their instances "
     "first. Read 'Recovering from a hang' in the manual before you do."
 )
-WHY_AND_WHEN_TO_RESTART = f" to end the hung calls, once you have fixed their cause. {BEFORE_THE_FIX}"
 STUCK_RUN = "If the run is only slow, let it finish. If it is stuck, fix the cause and restart its instance."
 AFTER_RESTART = (
     "After a restart, an unfinished run starts again automatically, unless it has used up max_attempts, was cancelled, "
@@ -46,10 +46,16 @@ def advise_repair(*jobs: str, handler: str | None = None, opening: str = "Fix th
     return f"{opening} use {suggest_command('rerun --missing', *jobs, handler=handler)}."
 
 
-def advise_restart(instances: Iterable[str], *, names_command: bool = True) -> str:
+def advise_ending_hung_calls(instances: Iterable[str]) -> str:
+    """Return how to end the hung calls of the named instances."""
+    names = ", ".join(sorted(set(instances)))
+    return f"Restart {names} to end the hung calls, once you have fixed their cause. {BEFORE_THE_FIX}"
+
+
+def advise_restart(instances: Iterable[str]) -> str:
     """Return the steps that get the work of hung calls done."""
     names = ", ".join(sorted(set(instances)))
-    return f"{BEFORE_THE_FIX} Fix the cause, then restart {names}. {advise_after_restart(names_command=names_command)}"
+    return f"{BEFORE_THE_FIX} Fix the cause, then restart {names}. {advise_after_restart()}"
 
 
 def advise_after_restart(*, names_command: bool = True) -> str:

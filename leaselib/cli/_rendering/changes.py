@@ -7,17 +7,18 @@ from datetime import datetime
 
 from leaselib._model.views import Run
 from leaselib._monitoring.display import current_runs, describe_error, format_run_duration, lease_state
+from leaselib._monitoring.problems import Status
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_time
-from leaselib.cli._rendering.describe import Condition, describe_conditions
+from leaselib.cli._rendering.describe import JobLines, describe_job
 from leaselib.cli._store import Snapshot
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
-CLEARED_MESSAGES = {
-    Condition.PAUSED: "resumed",
-    Condition.HANDLER_PAUSED: "handler resumed",
-    Condition.RESCHEDULED: "restored the schedule defined in code",
+CLEARED_MESSAGES: JobLines = {
+    Status.PAUSED: "resumed",
+    "handler paused": "handler resumed",
+    "rescheduled": "restored the schedule defined in code",
 }
 HISTORY_LIMITS = (5, 100)
 """How many runs to fetch to cover the gap between two polls. The first limit is usually enough."""
@@ -62,14 +63,14 @@ def _instance_changes(before: Snapshot, after: Snapshot) -> Iterator[str]:
 
 
 def _condition_changes(old: JobView | None, new: JobView, now: datetime) -> Iterator[str]:
-    before = describe_conditions(old, now) if old else {}
-    after = describe_conditions(new, now)
+    before = describe_job(old, now) if old else {}
+    after = describe_job(new, now)
     for condition, text in after.items():
-        if condition is Condition.NO_INSTANCE and new.handler is None:
+        if condition is Status.NO_INSTANCE and new.handler is None:
             continue  # The line "instance ... is down" stands for all of that instance's jobs in code.
-        if condition in (Condition.FAILED, Condition.FAILED_SLOTS, Condition.OVERDUE_CAUSE):
+        if condition in (Status.FAILED, "failed slots"):
             continue  # These only explain a change that has a line of its own.
-        still_overdue = condition is Condition.OVERDUE and condition in before
+        still_overdue = condition is Status.OVERDUE and condition in before
         if text != before.get(condition) and not still_overdue:
             yield text
     for condition, text in CLEARED_MESSAGES.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from enum import Enum, auto
+from typing import Literal
 
 from leaselib._model.fleet import WorkerCount
 from leaselib._model.views import Instance, Override, Run
@@ -25,8 +25,9 @@ from leaselib._monitoring.display import (
     last_progress,
     pluralize,
 )
+from leaselib._monitoring.problems import Problem, Status, job_problems
 from leaselib._monitoring.rerun_advice import advice_for, next_success_is_enough
-from leaselib._monitoring.status import has_hung_call
+from leaselib._monitoring.status import status_of
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
 
@@ -34,95 +35,66 @@ PROGRESS_BAR_WIDTH = 20
 MAX_ARGUMENTS_LENGTH = 200
 MAX_DEFINITIONS = 5
 
-
-class Condition(Enum):
-    """A state of a job that gets a line of its own below the job's row."""
-
-    STORED = auto()
-    NEXT_TRY = auto()
-    FAILED = auto()
-    FAILED_SLOTS = auto()
-    QUEUED = auto()
-    OVERDUE = auto()
-    OVERDUE_CAUSE = auto()
-    BLOCKED = auto()
-    PAUSED = auto()
-    RESCHEDULED = auto()
-    DEFINITIONS_DIFFER = auto()
-    NO_INSTANCE = auto()
-    HANDLER_PAUSED = auto()
-    HUNG = auto()
-    UNRUNNABLE = auto()
-    LOST = auto()
-    SKIPPED = auto()
+JobLines = dict[Status | Literal["stored", "failed slots", "handler paused", "rescheduled", "lost", "skipped"], str]
+"""The lines below a job's row, by the state or other fact that each describes."""
 
 
-def describe_conditions(job: JobView, now: datetime) -> dict[Condition, str]:
-    """Describe each condition that applies to the job."""
-    stored = {} if job.handler is None else {Condition.STORED: _describe_stored(job)}
-    return stored | _describe_problems(job, now) | _describe_settings(job, now) | _describe_skips(job, now)
+def describe_job(job: JobView, now: datetime) -> JobLines:
+    lines: JobLines = {} if job.handler is None else {"stored": _describe_stored(job)}
+    lines |= _describe_failures(job, now)
+    for status, problem in job_problems(job, now).items():
+        if problem.summary and status is not Status.UNREADABLE:  # That error is printed below the table.
+            lines[status] = _describe_problem(job, problem, now)
+    return lines | _describe_settings(job, now) | _describe_skips(job, now)
 
 
-def _describe_problems(job: JobView, now: datetime) -> dict[Condition, str]:
-    lines = {}
+def _describe_problem(job: JobView, problem: Problem, now: datetime) -> str:
+    text = problem.summary
+    if problem.since:
+        text += f" since slot {format_time(problem.since, now)}"
+    if problem.status is Status.OVERDUE:
+        text += f"; last run: {format_time(job.last.slot, now)}" if job.last else "; no runs recorded"
+    elif problem.status is Status.INSTANCES_DISAGREE:
+        text += f": {_describe_definitions([definition for definition in job.versions if definition.alive])}"
+    return text
+
+
+def _describe_failures(job: JobView, now: datetime) -> JobLines:
+    lines: JobLines = {}
     if job.next_try:
-        lines[Condition.NEXT_TRY] = describe_next_try(job)
+        lines[Status.RETRYING] = describe_next_try(job)
     if job.last_error:
-        lines[Condition.FAILED] = f"error: {job.last_error}"
+        lines[Status.FAILED] = f"error: {job.last_error}"
     if has_earlier_failures(job):
-        lines[Condition.FAILED_SLOTS] = describe_failed_slots(job, advice_for(job, now))
+        lines["failed slots"] = describe_failed_slots(job, advice_for(job, now))
     if job.queued_reruns:
-        lines[Condition.QUEUED] = f"{pluralize(job.queued_reruns, 'rerun')} queued"
-    if job.overdue_since:
-        last_run = f"last run: {format_time(job.last.slot, now)}" if job.last else "no runs recorded"
-        lines[Condition.OVERDUE] = f"overdue since slot {format_time(job.overdue_since, now)}; {last_run}"
-    if job.overdue_cause:
-        lines[Condition.OVERDUE_CAUSE] = job.overdue_cause
-    if job.blocked_since:
-        lines[Condition.BLOCKED] = f"blocked by an unfinished run since slot {format_time(job.blocked_since, now)}"
-    # `hung_calls_on` lists the instances on which a call of this job is hung. `hung_on` lists those that no longer
-    # start the job because of too many hung calls. For a stored job, these can be calls of its handler's other jobs.
-    if job.hung_on and has_hung_call(job):
-        lines[Condition.HUNG] = f"too many calls are hung on {abbreviate_names(job.hung_on)}"
-    elif job.hung_calls_on:
-        lines[Condition.HUNG] = f"a call is hung; to end it, restart {abbreviate_names(job.hung_calls_on)}"
-    elif job.hung_on:
-        lines[Condition.HUNG] = f"cannot start on {abbreviate_names(job.hung_on)}, where other jobs' calls are hung"
-    if job.unrunnable and job.unrunnable not in (job.overdue_cause or ""):  # The overdue cause may already quote it.
-        lines[Condition.UNRUNNABLE] = f"an instance cannot run it: {job.unrunnable}"
+        lines[Status.RERUNNING] = f"{pluralize(job.queued_reruns, 'rerun')} queued"
     return lines
 
 
-def _describe_settings(job: JobView, now: datetime) -> dict[Condition, str]:
-    lines = {}
-    active = [definition for definition in job.versions if definition.alive]
+def _describe_settings(job: JobView, now: datetime) -> JobLines:
+    lines: JobLines = {}
     if job.paused and job.has_own_pause:
-        lines[Condition.PAUSED] = describe_pause(job.paused, now)
+        lines[Status.PAUSED] = describe_pause(job.paused, now)
     if job.handler_paused:
-        lines[Condition.HANDLER_PAUSED] = f"handler {describe_pause(job.handler_paused, now)}"
+        lines["handler paused"] = f"handler {describe_pause(job.handler_paused, now)}"
     if job.rescheduled:
-        lines[Condition.RESCHEDULED] = f"rescheduled to {job.rescheduled.schedule} {_attribution(job.rescheduled, now)}"
-    if len(active) > 1:
-        lines[Condition.DEFINITIONS_DIFFER] = f"job definitions differ: {_describe_definitions(active)}"
-    is_defined_in_code = job.handler is None and bool(job.versions)
-    if job.handler_missing:
-        lines[Condition.NO_INSTANCE] = f"no running instance has the handler {job.handler}"
-    elif is_defined_in_code and not active:
-        last_seen = max(definition.until for definition in job.versions)
-        lines[Condition.NO_INSTANCE] = f"no running instance has this job; last seen {format_time(last_seen, now)}"
+        lines["rescheduled"] = f"rescheduled to {job.rescheduled.schedule} {_attribution(job.rescheduled, now)}"
+    if status_of(job, now) is Status.REMOVED:
+        lines[Status.REMOVED] = "removed"
     return lines
 
 
-def _describe_skips(job: JobView, now: datetime) -> dict[Condition, str]:
-    lines = {}
+def _describe_skips(job: JobView, now: datetime) -> JobLines:
+    lines: JobLines = {}
     if job.lost:
         earlier = sum(lost.count for lost in job.lost[1:])
         more = f"; and {format_slot_count(earlier, 'earlier slot')}" if earlier else ""
-        lines[Condition.LOST] = format_lost(job.lost[0], now) + more
+        lines["lost"] = format_lost(job.lost[0], now) + more
         if next_success_is_enough(job, now):
-            lines[Condition.LOST] += f"; {LEFT_TO_NEXT_SUCCESS}"
+            lines["lost"] += f"; {LEFT_TO_NEXT_SUCCESS}"
     if skip := last_harmless_skip(job):
-        lines[Condition.SKIPPED] = format_skip(skip, now)
+        lines["skipped"] = format_skip(skip, now)
     return lines
 
 

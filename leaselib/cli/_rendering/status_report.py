@@ -23,11 +23,11 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
-from leaselib._monitoring.hangs import instances_to_restart, jobs_with_hung_calls
+from leaselib._monitoring.fleet_problems import fleet_problems, jobs_with_hung_calls
 from leaselib._monitoring.listing import JobCount, JobFilter
+from leaselib._monitoring.problems import Status, job_problems
 from leaselib._monitoring.rerun_advice import RerunAdvice
-from leaselib._monitoring.status import Status
-from leaselib._monitoring.summary import HandlerRow, JobGroup, SummaryRow, first_rows, summarize
+from leaselib._monitoring.summary import HandlerRow, JobGroup, SummaryRow, Survey, first_rows, summarize
 from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import from_ms
@@ -37,9 +37,8 @@ from leaselib.cli._arguments import DEFAULT_JOB_LIMIT
 from leaselib.cli._output import Color, colorize, wrap
 from leaselib.cli._rendering.advice import advise_on_failed_slots
 from leaselib.cli._rendering.describe import (
-    Condition,
     abbreviate_names,
-    describe_conditions,
+    describe_job,
     describe_progress,
     describe_workers,
     run_cells,
@@ -52,17 +51,6 @@ COLUMNS = ("JOB", "SLOT", "STATE", "TOKEN", "ATTEMPT", "RUNNER", "AGE", "NEXT", 
 OPTIONAL_COLUMNS = ("SCHEDULE", "INSTANCES", "ATTEMPT", "SLOT", "RUNS", "RUNNER", "AGE", "NEXT")
 LABEL_WIDTH = 9
 MAX_NAMED_JOBS = 3
-GROUP_EXPLANATIONS = {
-    Status.HUNG: Condition.HUNG,
-    Status.BEHIND_HUNG_CALLS: Condition.HUNG,
-    Status.OVERDUE: Condition.OVERDUE_CAUSE,
-    Status.NO_INSTANCE: Condition.NO_INSTANCE,
-    Status.PAUSED: Condition.HANDLER_PAUSED,
-}
-"""For each of these statuses, the key of its explanation in the result of `describe_conditions`.
-
-A handler's row groups its jobs by status. The explanation of a group's first job stands for the whole group.
-"""
 ALWAYS_COUNTED: tuple[JobFilter, ...] = ("failed", "overdue", "running", "paused")
 
 
@@ -80,15 +68,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
         "online": describe_workers(fleet.running, snapshot.threads),
         "jobs": _format_job_counts(snapshot, fleet),
     }
-    if snapshot.counts["all"].value and not fleet.running:
-        fields["online"] += f". {remedies.advise_store_check()}"
-    # Show the advice for hung calls or else that for blocked jobs, but not both, because each explains a restart. A
-    # call is hung if it is still running one lease after `max_runtime` or a cancellation. A job is blocked by a long
-    # run, which may only be slow.
-    if instances := instances_to_restart(fleet):
-        fields["restart"] = f"needed to end the hung calls. {remedies.advise_restart(instances, names_command=False)}"
-    elif snapshot.counts["blocked"].value:
-        fields["blocked"] = f"{remedies.STUCK_RUN} {remedies.advise_after_restart(names_command=False)}"
+    if problems := _format_problems(snapshot, fleet):
+        fields["problems"] = problems
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
         advice = remedies.advise_repair()
@@ -110,6 +91,20 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     for label, value in fields.items():
         lines.extend(wrap(label.ljust(LABEL_WIDTH) + value, LABEL_WIDTH))
     return [*lines, ""]
+
+
+def _format_problems(snapshot: Snapshot, fleet: Fleet) -> str:
+    """Return the problems that have a remedy. The table and the other lines of the header show the rest."""
+    survey = snapshot.survey or Survey([])  # A list has only some jobs, but the header is about the whole store.
+    problems = fleet_problems(fleet, snapshot.counts, survey.jobs, survey.count, snapshot.clock.now)
+    sentences = []
+    for problem in problems:
+        if problem.remedy and problem.status is not Status.OVERDUE:  # The table has the cause for each overdue job.
+            subject = f"Job {problem.job} " if problem.job else ""
+            sentences.append(f"{subject}{problem.summary}. {problem.remedy}")
+    if any(problem.status.may_need_restart for problem in problems):
+        sentences.append(remedies.advise_after_restart(names_command=False))
+    return " ".join(sentences)
 
 
 def _format_lost_slots_advice(advice: RerunAdvice | None) -> str:
@@ -202,9 +197,14 @@ def _describe_group(group: JobGroup, now: datetime) -> str:
     if group.size.value > len(names):
         names.append("...")
     text = f"{group.describe()} ({', '.join(names)})"
+    # The first job's explanation stands for the whole group.
+    job = group.jobs[0]
+    problem = job_problems(job, now).get(group.status)
     explanation = group.error
-    if group.status in GROUP_EXPLANATIONS:
-        explanation = describe_conditions(group.jobs[0], now).get(GROUP_EXPLANATIONS[group.status])
+    if group.status is Status.PAUSED:
+        explanation = describe_job(job, now).get("handler paused")
+    elif problem and problem.summary and group.status is not Status.UNREADABLE:
+        explanation = problem.remedy if group.status is Status.OVERDUE else problem.summary
     return f"{text}: {explanation}" if explanation else text
 
 
@@ -222,14 +222,15 @@ def _job_rows(job: JobView, now: datetime, shown_causes: set[str]) -> list[Row]:
         "INSTANCES": abbreviate_names(instances),
         "SCHEDULE": job.schedule or "-",
     }
-    conditions = describe_conditions(job, now)
-    if job.overdue_cause is not None:
+    lines = describe_job(job, now)
+    for key, line in lines.items():
+        rows[0].details.append(line)
         # Show each cause once, because the text is long and many overdue jobs can share it. Also omit the cause if
         # another line already says that no instance has the job.
-        if job.overdue_cause in shown_causes or Condition.NO_INSTANCE in conditions:
-            del conditions[Condition.OVERDUE_CAUSE]
-        shown_causes.add(job.overdue_cause)
-    rows[0].details.extend(conditions.values())
+        is_new_cause = key is Status.OVERDUE and job.overdue_cause not in shown_causes
+        if job.overdue_cause and is_new_cause and Status.NO_INSTANCE not in lines:
+            rows[0].details.append(job.overdue_cause)
+            shown_causes.add(job.overdue_cause)
     return rows
 
 

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from leaselib._monitoring.status import Status
+from leaselib._monitoring import remedies
+from leaselib._monitoring.problems import Status
 from leaselib._monitoring.summary import HandlerRow, JobGroup
 from leaselib.dashboard._actions.settings import HANDLER_PREFIX
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._scope import JobScope
-from leaselib.dashboard._views.components import Row, handler_url, job_link, relative_time
+from leaselib.dashboard._views.components import MAX_NAMED, Row, handler_url, job_link, relative_time
 from leaselib.dashboard._views.forms import Forms
 from leaselib.dashboard._views.graphics import badge
-from leaselib.dashboard._views.status import BADGES, MAX_NAMED, restart_advice
+from leaselib.dashboard._views.status import status_icon
 
 
 def handler_row(handler: HandlerRow, now: datetime, forms: Forms, *, details: bool) -> Row:
@@ -39,8 +40,7 @@ def _route_to_jobs(handler: HandlerRow) -> str:
 
 
 def _quiet_state(handler: HandlerRow) -> Html:
-    icon, label = BADGES[handler.status]
-    return badge(icon, "idle" if handler.is_idle else label)
+    return badge(status_icon(handler.status), "idle" if handler.is_idle else handler.status.label)
 
 
 def _next_run(handler: HandlerRow, now: datetime) -> str | None:
@@ -50,8 +50,7 @@ def _next_run(handler: HandlerRow, now: datetime) -> str | None:
 
 
 def _group(handler: str, group: JobGroup, forms: Forms, *, details: bool) -> Html:
-    icon, _ = BADGES[group.status]
-    state = badge(icon, group.describe())
+    state = badge(status_icon(group.status), group.describe())
     if group.status is Status.FAILED:
         state = element("a", state, href=handler_url("failures", handler))
     explanation = _explanation(group, details=details)
@@ -71,7 +70,8 @@ def _group(handler: str, group: JobGroup, forms: Forms, *, details: bool) -> Htm
 
 def _explanation(group: JobGroup, *, details: bool) -> Html | None:
     if group.status in (Status.HUNG, Status.BEHIND_HUNG_CALLS):
-        return restart_advice(name for job in group.jobs for name in (*job.hung_calls_on, *job.hung_on))
+        instances = [name for job in group.jobs for name in (*job.hung_calls_on, *job.hung_on)]
+        return join(remedies.advise_ending_hung_calls(instances))
     return element("bdi", group.error) if details and group.cause else None
 
 

@@ -113,7 +113,7 @@ def test_differing_definitions_are_listed(cli, db):
 def test_job_without_running_instance_shows_last_seen(cli, db):
     db.add_instance("app-1", JOBS, started_ago=2 * HOUR, seen_ago=HOUR)
     result = cli("status", db.url)
-    assert " 0 instances. If an instance is running, the store may be full" in result.row("online")
+    assert "No instance is running. Start your application or worker. If an instance" in result.row("problems")
     assert "no running instance has this job; last seen " in result.out
 
 

@@ -1,0 +1,121 @@
+"""Decide what is wrong with the instances and their jobs as a whole, for `status` and the dashboard's banner.
+
+The instances' reports and the store's indexes reveal the critical problems, which keep jobs from running. The other
+problems are found in the jobs that have been read, which in a large store are only a selection.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+
+from leaselib._model.fleet import Fleet
+from leaselib._model.views import Instance
+from leaselib._monitoring import remedies
+from leaselib._monitoring.listing import Counts, JobCount
+from leaselib._monitoring.problems import Problem, Status, job_problems
+from leaselib._monitoring.views import JobView
+
+_PREDICATES = {
+    Status.HUNG: ("is hung", "are hung"),
+    Status.BLOCKED: ("is blocked", "are blocked"),
+    Status.OVERDUE: ("is overdue", "are overdue"),
+    Status.UNREADABLE: ("cannot be read", "cannot be read"),
+    Status.TIMED_OUT: ("has timed out", "have timed out"),
+    Status.CANNOT_RUN: ("cannot run on some instance", "cannot run on some instance"),
+    Status.RETRYING: ("is waiting for a retry", "are waiting for a retry"),
+    Status.FAILED: ("has failed", "have failed"),
+    Status.NO_INSTANCE: ("has no instance", "have no instance"),
+    Status.INSTANCES_DISAGREE: ("differs between instances", "differ between instances"),
+    Status.NEEDS_A_RERUN: ("needs a rerun", "need a rerun"),
+    Status.MISSING_WORK: ("has missing work", "have missing work"),
+}
+"""The words for one job and for several, in the order in which the problems are reported."""
+CRITICAL = (Status.HUNG, Status.BLOCKED, Status.OVERDUE)
+"""The problems that keep jobs from running while an instance is up."""
+
+
+def fleet_problems(
+    fleet: Fleet,
+    counts: Counts,
+    jobs: Iterable[JobView],
+    count_jobs: Callable[[Sequence[JobView], Status], JobCount],
+    now: datetime,
+    *,
+    details: bool = True,
+) -> list[Problem]:
+    """Return the problems, critical ones first. `count_jobs` counts a state's jobs, given those that have been read."""
+    by_status = _group_jobs(jobs, now)
+    names = {status: [job.name for job in affected] for status, affected in by_status.items()}
+    totals = {status: count_jobs(affected, status) for status, affected in by_status.items()}
+    names[Status.HUNG] = hung = jobs_with_hung_calls(fleet)
+    totals |= {Status.HUNG: JobCount(len(hung)), Status.BLOCKED: counts["blocked"], Status.OVERDUE: counts["overdue"]}
+
+    to_restart = [instance.name for instance in fleet.running if instance.hung or hung_jobs_of(instance)]
+    advice = {
+        Status.HUNG: remedies.advise_ending_hung_calls(to_restart),
+        Status.BLOCKED: remedies.STUCK_RUN,
+        Status.TIMED_OUT: remedies.STUCK_RUN,
+        Status.NO_INSTANCE: remedies.NO_INSTANCE,
+        Status.INSTANCES_DISAGREE: remedies.DISAGREEMENT,
+    }
+    if overdue := by_status.get(Status.OVERDUE):
+        cause = job_problems(overdue[0], now, details=details)[Status.OVERDUE].remedy
+        advice[Status.OVERDUE] = cause if counts["overdue"] == JobCount(1) else f"{overdue[0].name}: {cause}"
+
+    problems = []
+    if outage := find_outage(fleet, has_jobs=bool(counts["all"].value)):
+        problems.append(outage)
+        totals[Status.OVERDUE] = totals[Status.NO_INSTANCE] = JobCount(0)  # The outage is their cause.
+    for status, (singular, plural) in _PREDICATES.items():
+        total = totals.get(status, JobCount(0))
+        if not total.value:
+            continue
+        is_one = total == JobCount(1)
+        job = names[status][0] if is_one and names.get(status) else None
+        summary = singular if job else f"{total.of('job')} {singular if is_one else plural}"
+        problems.append(Problem(status, summary, advice.get(status, ""), job=job))
+    return problems
+
+
+def _group_jobs(jobs: Iterable[JobView], now: datetime) -> dict[Status, list[JobView]]:
+    """List each job under its most urgent problem, and also under any that is critical or calls for a rerun."""
+    by_status = defaultdict(list)
+    for job in jobs:
+        found = [status for status, problem in job_problems(job, now).items() if not problem.is_being_repaired]
+        if Status.FAILED in found and Status.NEEDS_A_RERUN in found:
+            found.remove(Status.FAILED)  # The need for a rerun says more.
+        for status in found:
+            if status is Status.FAILED and status is found[0] and job.waiting_one_off:
+                by_status[Status.RETRYING].append(job)  # It has got a new time, as from another `put_job`.
+            elif status is found[0] or status in (*CRITICAL, Status.NEEDS_A_RERUN):
+                by_status[status].append(job)
+    return by_status
+
+
+def find_outage(fleet: Fleet, *, has_jobs: bool) -> Problem | None:
+    """Return the problem that no instance is running, unless the store has never been used."""
+    if fleet.running or not (fleet.instances or has_jobs):
+        return None
+    remedy = f"Start your application or worker. {remedies.advise_store_check()}"
+    return Problem(Status.NO_INSTANCE, "No instance is running", remedy)
+
+
+def hung_jobs_of(instance: Instance) -> list[str]:
+    """Return the jobs with a hung call on a running instance.
+
+    A call is *hung* if it is still running one lease after its `max_runtime` or its cancellation. While an instance has
+    three hung calls of one job in code or one handler, it does not start that job or handler, and `Instance.hung` names
+    it.
+    """
+    if not instance.alive or instance.report is None:
+        return []
+    return sorted({job for job, _ in instance.report.hung_calls})
+
+
+def jobs_with_hung_calls(fleet: Fleet) -> list[str]:
+    """Return the jobs whose own calls are hung on a running instance."""
+    # `fleet.hung` also returns handlers. Ignore them, because a handler's name does not say which of its jobs hang.
+    in_code, _ = fleet.hung()
+    return sorted({*in_code, *(job for instance in fleet.running for job in hung_jobs_of(instance))})
