@@ -82,7 +82,8 @@ def describe_job_defaults():
 
 def describe_settings():
     """Yield the effect of each framework setting."""
-    settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "/srv/shop.db"}})
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "/srv/shop.db"}
+    settings.configure(DATABASES={"default": database}, TIME_ZONE=None)  # A project's zone would add to each effect.
     from leaselib.integrations.django._settings import read_project_settings
 
     for name, config in DJANGO_SETTINGS.items():
