@@ -24,6 +24,7 @@ import bench_finished
 import bench_peers
 import bench_requests
 import bench_rolling
+import bench_writes
 from bench_idle import idle_table
 from bench_scaling import scaling_table
 from bench_storage import storage_table
@@ -170,6 +171,7 @@ PARTS = {
     "one-offs": Part(one_offs, ["huey", "procrastinate"]),
     "requests": Part(requests, bench_requests.PEERS),
     "commit": Part(commit, bench_commit.PACKAGES),
+    "writes": Part(lambda servers, options: bench_writes.writes_table(servers, options.rounds), bench_writes.PACKAGES),
     "instances": Part(instances),
     "storage": Part(lambda servers, options: storage_table()),
     "finished": Part(lambda servers, options: bench_finished.finished_table(), bench_finished.PACKAGES),
