@@ -69,9 +69,9 @@ def badge(state: str, label: str | None = None) -> Html:
     return element("span", _icon(ICON_PATHS[state]), label or state, class_=f"badge {state}")
 
 
-def banner(level: str, line: object, notes: Sequence[object], *extras: object) -> Html:
-    """Show one prominent line with the icon of its level, followed by further sentences."""
-    text = element("div", element("p", line, class_="line"), *(element("p", one) for one in notes))
+def banner(level: str, line: object, notes: Sequence[object], *extras: object, more: Html | None = None) -> Html:
+    """Show one prominent line with the icon of its level, followed by further sentences, and by `more`."""
+    text = element("div", element("p", line, class_="line"), *(element("p", one) for one in notes), more)
     icon = _icon(ICON_PATHS[level], class_="icon")
     return element("section", icon, text, *extras, class_=f"banner {level}", aria_label="Status", data_key="banner")
 
