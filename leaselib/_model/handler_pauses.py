@@ -86,7 +86,8 @@ class PausesByHandler:
 
     def of_job(self, handler: str, job: str) -> Pause | None:
         """Return the pause that a stored job has besides the one in its record: its handler's, or the hold."""
-        return _combine(self.own.get(handler), self.hold_of(handler, job))
+        own = self.own.get(handler)
+        return own if self.hold is None else _combine(own, self.hold_of(handler, job))
 
     def of_handler(self, handler: str) -> Pause | None:
         """Return the pause of a handler's jobs, disregarding the releases of only some of them."""
