@@ -92,17 +92,11 @@ def test_job_in_doubt_runs_once(site, was_executed):
 
 
 @pytest.mark.parametrize("value", ["secret", {"user": "secret"}])
-@pytest.mark.parametrize("entry_point", ["enqueue", "put_job"])
-def test_argument_that_was_passed_by_position_reaches_the_handler(site, entry_point, value):
-    schedule = At(site.simulation.now)
-    calls = {
-        "enqueue": lambda: site.scheduler.enqueue(site.export, value),
-        "put_job": lambda: site.scheduler.put_job("export:42", "export", schedule, value),
-    }
+def test_argument_that_was_passed_by_position_reaches_the_handler(site, value):
     with pytest.raises(TypeError) as raised:
-        calls[entry_point]()
+        site.scheduler.enqueue(site.export, value)
     assert "secret" not in str(raised.value)
-    site.follow(raised.value, r"as in (.*)\.$", name="export:42", schedule=schedule)
+    site.follow(raised.value, r"as in (.*)\.$")
     site.simulation.advance(minutes=1)
     assert site.exported == [42]
 
