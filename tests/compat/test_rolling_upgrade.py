@@ -122,7 +122,7 @@ def test_operator_actions_survive_an_upgrade_and_a_rollback(deployment):
     old.wait_exit(TIMEOUT_S)
     cluster.until(lambda: store.get("long", cancelled.slot).status == "failed", "the cancelled run has failed")
     assert store.run_now("tick").reason == "manual"
-    assert store.resume() == ["tick"], "the pause must survive the old version's claims"
+    assert store.resume("tick") == ["tick"], "the pause must survive the old version's claims"
     assert deployment.wait_for_ticks(new) % OVERRIDE_INTERVAL_MS == 0
 
     store.reschedule("tick", None)

@@ -54,7 +54,7 @@ class Site:
             # The run of a new job shows that the worker has looked for work.
             has_polled = threading.Event()
             worker.handler("probe")(lambda: has_polled.set())
-            worker.enqueue("probe")
+            worker.resume(worker.enqueue("probe"))  # A frozen store holds new jobs.
             until(has_polled.is_set, "the worker to poll")
             until(lambda: not worker.store.unfinished(JOBS), "the runs to end")
         return sorted(self.completed)
@@ -192,6 +192,27 @@ class RollbackOperator(Operator):
             self.site.change(url, self.unsent)
 
 
+def let_new_jobs_run(site, url):
+    """Let a frozen store run the reminders that are created later, as it does if release 1.2.8 has frozen it."""
+    assert site.application(url).store.resume(handler="remind") == ["remind"]
+
+
+@pytest.mark.parametrize("direction", ["forward", "back"])
+def test_reminder_that_the_frozen_store_has_held_is_sent_after_the_rollback(database, new_url, stack, direction):
+    site, old_url = Reminders(stack), database.url
+    now = datetime.now(timezone.utc)
+    site.change(old_url, {"untouched": now})
+    switch_stores(old_url, new_url)
+    changes = {"created": now}
+    site.change(old_url, changes)
+    site.serve(old_url)
+    assert site.sent == []
+
+    site.serve(RollbackOperator(site, old_url, new_url, direction, changes).end_rollback())
+    site.serve(old_url)
+    assert sorted(site.sent) == ["created", "untouched"]
+
+
 @pytest.mark.parametrize("direction", ["forward", "back"])
 def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, direction):
     site, old_url = Reminders(stack), database.url
@@ -204,6 +225,7 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     # The rollback returns to the old URL. Only the jobs that the old store lacked are not paused there.
     changes = {"advanced": now, "postponed": tomorrow, "withdrawn": None, "created": now, "snoozed": earlier}
     changes |= {"newer, advanced": earlier, "newer, withdrawn": None}
+    let_new_jobs_run(site, old_url)
     site.change(old_url, changes)
     site.serve(old_url)
     assert sorted(site.sent) == ["created", "newer, advanced", "snoozed"]
@@ -233,6 +255,7 @@ def test_runs_that_the_rollback_handed_over_respect_later_changes(database, new_
 
     now = datetime.now(timezone.utc)
     changes = {"withdrawn": None, "moved and sent": now}
+    let_new_jobs_run(site, old_url)
     site.change(old_url, changes)
     site.serve(old_url)
     assert site.sent == ["moved and sent"]
