@@ -9,7 +9,7 @@
 | `waiting_changes` | Find the changes that wait for that commit, and keep other actions from overtaking them |
 | `separate_writes` | Write jobs outside the caller's transaction, with batches and retries |
 | `rollbacks` | Undo the changes of a Django test |
-| `open_transactions` | Warn about a Django transaction that `enqueue` does not wait for |
+| `open_transactions` | Warn about a Django transaction that a write does not wait for |
 | `deleting` | Write deletions, and name the missing work that goes with them |
 | `job_search` | Read jobs back, and find them |
 | `later_tries` | Keep `retry_later` from running a cancelled one-off again |
