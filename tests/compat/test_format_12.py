@@ -60,7 +60,8 @@ def filled(url):
     scheduler.add(lambda: {"no JSON": object()}, Every(seconds=1), name="unstorable")
     scheduler.add(lambda: None, FUTURE, name="cancelled")
     with scheduler:
-        until(lambda: scheduler.store.runs("failing") and scheduler.store.runs("unstorable"), "the first runs")
+        for job in ("failing", "unstorable"):
+            until(lambda job=job: any(run.ended_at for run in scheduler.store.runs(job)), f"a run of {job} to end")
         scheduler.cancel("cancelled")
     with closing(open_store(url)) as store:
         store.pause()

@@ -6,7 +6,7 @@ import urllib.request
 import pytest
 
 from tests.docs import pages
-from tests.docs.test_recipes_in_django import mail_settings
+from tests.docs.django_settings import mail_settings
 from tests.support.mail import smtp_server
 from tests.support.ports import free_port
 from tests.support.waiting import until

@@ -2,10 +2,9 @@
 
 from pathlib import Path
 
-import django
 import pytest
 
-from tests.docs import pages
+from tests.docs.django_settings import mail_settings
 
 pytestmark = [pytest.mark.release, pytest.mark.system]
 
@@ -19,18 +18,6 @@ scheduler.on_problem(mail_admins)
 def export():
     raise ConnectionError("no answer\\nfrom the API")
 """
-
-
-def mail_settings(host, port):
-    """Return the page's settings for the installed version."""
-    settings = pages.example("django.md", "MAILERS")
-    if django.VERSION >= (6, 1):
-        return f"{settings}MAILERS['default']['OPTIONS'].update(host={host!r}, port={port})"
-    changes = ["EMAIL_TIMEOUT = 10"]
-    if django.VERSION < (6, 0):
-        changes.append('ADMINS = [("Ops", "ops@example.com")]')
-    assert all(change in pages.read("django.md") for change in changes)
-    return "\n".join([settings, "del MAILERS", f"EMAIL_HOST, EMAIL_PORT = {host!r}, {port}", *changes])
 
 
 def test_new_project_mails_a_failure_before_run_here_exits(project, mail_server):

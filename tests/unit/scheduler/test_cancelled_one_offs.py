@@ -1,6 +1,6 @@
 """`cancel` of a one-off that is waiting, whether it is stored or defined in code."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import timedelta
 
 import pytest
 
@@ -9,10 +9,7 @@ from leaselib._model.requests import Cancel
 from leaselib.testing import Simulation
 from tests.missing_work.reminder_site import JOB, Site, fail
 from tests.support.waiting import until
-
-START = datetime(2030, 1, 1, tzinfo=timezone.utc)
-HOUR = timedelta(hours=1)
-FAR_AHEAD = At("2099-01-01T00:00Z")
+from tests.unit.scheduler.launch import FAR_AHEAD, HOUR, START, Launch
 
 
 def test_only_a_waiting_one_off_is_deleted(store):
@@ -38,18 +35,6 @@ def test_try_is_withdrawn_if_its_run_fails_just_before_the_cancellation():
         site.store.cancel(JOB)
         site.simulation.advance(minutes=60)
     assert (len(site.calls), site.sent) == (2, [])
-
-
-class Launch:
-    """An application with a one-off in code, an hour after `START`."""
-
-    def __init__(self, url="memory://"):
-        self.scheduler, self.slots, self.alerts = Scheduler(url), [], []
-        self.scheduler.on_problem(lambda subject, text: self.alerts.append(subject))
-        self.define(START + HOUR)
-
-    def define(self, when):
-        self.scheduler.add(lambda ctx: self.slots.append(ctx.slot), At(when), name="launch", replace=True)
 
 
 @pytest.mark.parametrize("restart_after_s", [1, 3600, 7200])

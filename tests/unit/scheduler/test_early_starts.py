@@ -9,7 +9,7 @@ from leaselib import At, RunRefusedError, Scheduler
 from leaselib.testing import Simulation
 from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail
 from tests.support.waiting import until
-from tests.unit.scheduler.test_cancelled_one_offs import FAR_AHEAD, HOUR, START, Launch
+from tests.unit.scheduler.launch import FAR_AHEAD, HOUR, START, Launch
 
 LONG_JITTER = {"jitter": "100d", "max_late": "200d"}
 
