@@ -92,6 +92,33 @@ def test_paused_one_off_starts_when_the_pause_ends(pause):
     assert [(call - START) // MINUTE for call in calls] == [10]
 
 
+@pytest.mark.parametrize("pause", [{"name": "mail"}, {"handler": "send"}, {}], ids=["job", "handler", "all"])
+@pytest.mark.parametrize("limit", [{"max_late": 60}, {"catch_up": 60}], ids=["max_late", "catch_up"])
+@pytest.mark.parametrize("owner", ["job", "handler"])
+def test_paused_one_off_with_a_limit_keeps_its_time(pause, limit, owner):
+    scheduler, slots = Scheduler("memory://"), []
+    scheduler.handler("send", **(limit if owner == "handler" else {}))(lambda ctx: slots.append(ctx.slot))
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.put_job("mail", "send", At(START + HOUR), **(limit if owner == "job" else {}))
+        simulation.advance(1)
+        scheduler.pause(**pause, until=START + 10 * MINUTE)
+        assert scheduler.run_now("mail") == "paused"
+        simulation.advance(hours=2)
+    assert slots == [START + HOUR]
+
+
+def test_one_off_with_a_limit_starts_early_once_it_is_resumed_from_a_pause_of_all_jobs():
+    scheduler, calls = Scheduler("memory://"), []
+    with Simulation(scheduler, at=START) as simulation:
+        add_one_off(scheduler, "stored", lambda: calls.append(1), At(START + HOUR), max_late=60)
+        scheduler.pause()
+        simulation.advance(10)
+        scheduler.resume("mail")
+        assert scheduler.run_now("mail") == "won"
+        simulation.advance(hours=2)
+    assert calls == [1]
+
+
 def test_paused_one_off_in_code_keeps_its_time():
     app = Launch()
     with Simulation(app.scheduler, at=START) as simulation:
