@@ -27,8 +27,8 @@ class Action:
     Attributes:
         perform: Carries out the action. Its result decides what the user sees next: the page of a `Run`, the URL of a
             `Redirect`, a `RepairPlan` to confirm, or a string as a message. None leads to `page`, with `confirmation`.
-        permissions: The actions that `authorize` must all allow. Reruns and moves include `run`, and dismissals and
-            deletions include `purge`, so a policy that denies `run` or `purge` denies those as well.
+        permissions: The actions that `authorize` must all allow. Reruns include `run`, and dismissals and deletions
+            include `purge`, so a policy that denies `run` or `purge` denies those as well.
         page: The page that shows the result. None means the job's page.
         is_bulk: Whether the action changes many jobs. It is then authorized for `ALL_JOBS`, whatever the form names.
     """
@@ -98,13 +98,6 @@ ACTIONS = {
         title="Delete job",
         button="Delete the job and its runs",
         confirmation="Job deleted.",
-    ),
-    "move": Action(
-        perform=runs.move_to_now,
-        permissions=("run", "reschedule"),
-        title="Move to now",
-        button="Move the one-off",
-        confirmation="One-off moved to now.",
     ),
     "rerun_missing": Action(
         perform=repairs.repair,

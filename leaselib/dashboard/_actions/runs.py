@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from leaselib._model.views import Run
 from leaselib._operations.cancel_and_purge import CancelAndPurge
-from leaselib._operations.manual_runs.early_starts import EarlyStarts
 from leaselib._operations.manual_runs.reruns import Reruns
 from leaselib.dashboard._actions.slots import check_slot_unchanged, chosen_slot, named_slot
 from leaselib.dashboard._actions.submission import ActionRejectedError, StaleFormError, Submission
@@ -43,13 +42,6 @@ def rerun(store: Store, form: Submission) -> Run:
             message = "That time is not a past slot of this job, or its run has been deleted. Nothing was changed."
             raise ActionRejectedError(message) from error
         raise
-
-
-def move_to_now(store: Store, form: Submission) -> str | None:
-    if not form.check_unchanged(store).waiting_one_off:  # A second click must not run the one-off again.
-        raise StaleFormError("This job is no longer a waiting one-off.")
-    preview = EarlyStarts(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S).move(form.job)
-    return "The one-off is due, and keeps its place in the queue." if preview.new == preview.old else None
 
 
 def cancel(store: Store, form: Submission) -> str | None:

@@ -21,6 +21,7 @@ from leaselib.schedules import At, Cron
 
 DISMISS_NOTE = "Dismissed slots do not run, and are no longer listed. Their queued reruns are dropped."
 EARLY_START_NOTE = "The one-off starts now instead of at its time. If all threads are busy, it stays due."
+PAUSED_START_NOTE = "The one-off starts when its pause ends, instead of at its time."
 HANDLER_PAUSE_NOTE = "Its handler is paused too, so the job still waits for the end of that pause."
 HUNG_CALL_NOTE = "A call of this job is hung. Restart its instance first, or the work may be done twice."
 NO_REPAIR_NOTE = "This is an extra run. It repairs no failed or lost slot, so rerun those instead."
@@ -69,11 +70,10 @@ class JobForms(Forms):
         only the repair then, or "Run now" if the user may not start a repair.
         """
         job, snapshot = self.job, join(self.hang_warning(), self.snapshot("one_off"))
-        if job.waiting_one_off or self._waiting_slot_in_code():
-            early_start = None if job.paused else self.form("run", note(EARLY_START_NOTE), snapshot)
-            timing = "when its pause ends" if job.paused else "now"
-            move = self.form("move", note(f"The one-off runs {timing} instead of at its time."), snapshot)
-            return {"run": early_start, "move": move if job.waiting_one_off else None}
+        if job.waiting_one_off:
+            return {"run": self.form("run", note(PAUSED_START_NOTE if job.paused else EARLY_START_NOTE), snapshot)}
+        if self._waiting_slot_in_code():  # A pause would skip its new slot, so it cannot be started during one.
+            return {} if job.paused else {"run": self.form("run", note(EARLY_START_NOTE), snapshot)}
         if not job.needs_rerun:
             return {"run": self.form("run", self._repetition_note(), snapshot)}
         repair = self.plan_button("Rerun missing work", JobScope(job.name))

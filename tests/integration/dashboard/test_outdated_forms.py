@@ -206,6 +206,24 @@ def test_job_that_was_created_during_a_pause_of_all_jobs_can_be_resumed(site, ur
     assert site.done == ["reminder"]
 
 
+@pytest.mark.parametrize("paused", [{}, {"job": "reminder"}, {"handler": "mail"}])
+def test_run_now_starts_a_waiting_one_off_once_and_not_within_a_pause(site, paused):
+    put_reminder(site)
+    if paused:
+        site.store.pause(**paused)
+    page = site.open(REMINDER)
+    assert ("when its pause ends" if paused else "starts now") in forms_for(page, "run")[0]
+    assert site.submit(page, "run").status == 200
+    site.advance(minutes=1)
+    if paused:
+        assert "reminder" not in site.done
+        site.store.resume(**paused)
+        site.advance(minutes=1)
+    assert site.done.count("reminder") == 1
+    site.advance(hours=2)
+    assert site.done.count("reminder") == 1
+
+
 def test_resume_says_that_the_pause_of_the_handler_remains(site):
     put_reminder(site)
     pause_mails(site)
