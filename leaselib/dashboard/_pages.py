@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from datetime import datetime
 from http import HTTPStatus
 
 from leaselib._monitoring.handler_jobs import HandlerJobState
 from leaselib._monitoring.listing import JOB_FILTERS
 from leaselib._monitoring.views import JobView
-from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.clock import from_ms
 from leaselib._util.timeparse import parse_time
 from leaselib._util.validation import check_name
 from leaselib.dashboard._actions import ACTIONS
@@ -33,7 +34,7 @@ from leaselib.dashboard._views.jobs import home_page, jobs_page
 from leaselib.dashboard._views.layout import Page, refusal_page
 from leaselib.dashboard._views.repair import progress_page
 from leaselib.dashboard._views.run import run_page, slot_page
-from leaselib.dashboard._views.slot_forms import gap_forms, slot_search
+from leaselib.dashboard._views.slot_forms import gap_forms, is_missing, single_slot_forms, slot_search
 from leaselib.dashboard._views.store import store_page
 from leaselib.dashboard._views.upcoming import start_form, upcoming_page
 from leaselib.dashboard._zones import format_in_zone, zone_of
@@ -167,10 +168,18 @@ class Pages:
         forms = self._job_forms(job, fields)
         if "slot" not in fields:
             return forms.by_action().get(action)
-        for gap in self._queries.history(job, self.now).gaps:
-            if to_ms(gap.first) == parse_int(fields["slot"]):
-                return gap_forms(forms, gap).get(action)
-        return None
+        slot_ms = parse_int(fields["slot"])
+        return None if slot_ms is None else self._slot_form_again(action, forms, from_ms(slot_ms))
+
+    def _slot_form_again(self, action: str, forms: JobForms, slot: datetime) -> Html | None:
+        gaps = self._queries.history(forms.job, self.now).gaps
+        gap = next((gap for gap in gaps if gap.first == slot), None)
+        is_listed = is_missing(forms.job, slot) if gap is None else gap.is_listed
+        if action == "rerun" and "missing" in forms.submitted and not is_listed:
+            return None  # Another rerun has begun, so the form would now repeat the work instead of repairing it.
+        if gap is not None:
+            return gap_forms(forms, gap).get(action)
+        return None if "last" in forms.submitted else single_slot_forms(forms, slot).get(action)
 
     def _find_job(self, name: str) -> JobView:
         job = self._queries.job(name, self.now)

@@ -38,9 +38,17 @@ def message_page(title: str, message: str, job: str | None = None) -> Page:
     return Page(title=title, content=join(heading(title), empty_state(message), _back_to_job(job)))
 
 
-def refusal_page(title: str, message: str, form: Html | None, job: str | None, status: HTTPStatus) -> Page:
-    """Say why a form was refused, and show it again with the user's input if sending it again can help."""
-    content = join(heading(title, count=job), alert("refusal", message), form, _back_to_job(job))
+def refusal_page(
+    title: str, message: str, form: Html | None, job: str | None, status: HTTPStatus, *, reason: str = ""
+) -> Page:
+    """Say why a form was refused, and show it again with the user's input if sending it again can help.
+
+    Without a form, quote the `reason` that the user has typed for the audit log, so that they can copy it.
+    """
+    typed = form
+    if form is None and reason:
+        typed = element("p", "Your reason was not recorded: “", element("bdi", reason), "”", class_="muted")
+    content = join(heading(title, count=job), alert("refusal", message), typed, _back_to_job(job))
     return Page(title=title, content=content, is_final=True, status=status)
 
 

@@ -34,10 +34,14 @@ def run_toolbar(forms: JobForms, run: Run) -> Html | None:
 
 
 def slot_toolbar(forms: JobForms, slot: datetime) -> Html | None:
-    """Return the forms that rerun or dismiss a slot."""
+    return toolbar(*single_slot_forms(forms, slot).values())
+
+
+def single_slot_forms(forms: JobForms, slot: datetime) -> dict[str, Html | None]:
+    """Return the forms that rerun or dismiss a slot, by action."""
     if forms.job.removed:
-        return None
-    return toolbar(*_forms(forms, hidden("slot", to_ms(slot)), is_listed=is_missing(forms.job, slot)).values())
+        return {}
+    return _forms(forms, hidden("slot", to_ms(slot)), is_listed=is_missing(forms.job, slot))
 
 
 def gap_forms(forms: JobForms, gap: Gap) -> dict[str, Html | None]:

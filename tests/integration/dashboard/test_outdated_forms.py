@@ -3,9 +3,11 @@
 import pytest
 
 from leaselib import At, Every
+from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms
 from tests.support.dashboard import all_fields, forms_for
 from tests.support.job_records import HOUR, START, Records
+from tests.support.repairs import queue_missing
 
 pytestmark = pytest.mark.slow
 
@@ -108,10 +110,11 @@ def test_form_is_refused_after_a_change_of_what_it_showed(site, before, url, act
     meanwhile(site)
     site.advance(seconds=5)
     done, entries = list(site.done), site.store.audit_log()
-    refusal = site.submit(page, action, **({"schedule": "5h"} if action == "reschedule" else {}))
+    refusal = site.submit(page, action, why="ticket <7>", **({"schedule": "5h"} if action == "reschedule" else {}))
     site.advance(seconds=30)
     assert refusal.status == 409
     assert message in refusal.text
+    assert refusal.findall("ticket &lt;7&gt;") == ["ticket &lt;7&gt;"]
     assert (site.done, site.store.audit_log()) == (done, entries)
     assert bool(forms_for(refusal, action)) == (action in ("pause", "pause_handler", "reschedule"))
 
@@ -123,6 +126,32 @@ def test_scheduled_success_outdates_no_form(site, action):
     page = site.open()
     site.advance(hours=1)
     assert site.submit(page, action).status == 200
+
+
+def test_rerun_that_is_refused_on_the_page_of_a_run_returns_with_its_reason(site):
+    fail(site)
+    page = site.open(slot_url(2))
+    site.scheduler.stop()
+    refusal = site.submit(page, "rerun", why="bank is back")
+    assert "No running instance" in refusal.text
+    assert all_fields(*forms_for(refusal, "rerun"))["why"] == "bank is back"
+    site.scheduler.start()
+    site.advance(minutes=1)
+    assert "Rerun started." in site.submit(refusal, "rerun").text
+    site.advance(minutes=1)
+    assert (site.done, site.store.audit_log()[0].reason) == (["02:00"], "bank is back")
+
+
+@pytest.mark.parametrize(("incident", "url"), [(fail, slot_url(2)), (lose, slot_url(2)), (lose, BILL)])
+def test_rerun_that_is_refused_for_a_queued_one_does_not_return_as_a_repetition(site, incident, url):
+    incident(site)
+    page = site.open(url)
+    pause(site)
+    queue_missing(site.store, Selection(state="missing"))
+    refusal = site.submit(page, "rerun", why="bank is back")
+    assert refusal.status == 409
+    assert refusal.findall("bank is back")
+    assert all("missing" in all_fields(form) for form in forms_for(refusal, "rerun"))
 
 
 def test_previewed_time_is_not_saved_once_the_one_off_has_run(site):
