@@ -10,7 +10,6 @@ from typing import Literal
 from leaselib._model.fleet import WorkerCount
 from leaselib._model.views import Instance, Override, Run
 from leaselib._monitoring.display import (
-    LEFT_TO_NEXT_SUCCESS,
     age_s,
     describe_error,
     describe_failed_slots,
@@ -24,9 +23,10 @@ from leaselib._monitoring.display import (
     last_harmless_skip,
     last_progress,
     pluralize,
+    say_if_no_rerun,
 )
 from leaselib._monitoring.problems import Problem, Status, job_problems
-from leaselib._monitoring.rerun_advice import advice_for, next_success_is_enough
+from leaselib._monitoring.rerun_advice import advice_for
 from leaselib._monitoring.status import status_of
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
@@ -90,9 +90,7 @@ def _describe_skips(job: JobView, now: datetime) -> JobLines:
     if job.lost:
         earlier = sum(lost.count for lost in job.lost[1:])
         more = f"; and {format_slot_count(earlier, 'earlier slot')}" if earlier else ""
-        lines["lost"] = format_lost(job.lost[0], now) + more
-        if next_success_is_enough(job, now):
-            lines["lost"] += f"; {LEFT_TO_NEXT_SUCCESS}"
+        lines["lost"] = say_if_no_rerun(format_lost(job.lost[0], now) + more, job, now)
     if skip := last_harmless_skip(job):
         lines["skipped"] = format_skip(skip, now)
     return lines

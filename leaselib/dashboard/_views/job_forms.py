@@ -7,7 +7,12 @@ from datetime import datetime
 
 from leaselib._model.handler_pauses import PausesByHandler
 from leaselib._model.slots import read_schedule
-from leaselib._monitoring.display import PURGE_WARNING, format_failed_count, format_slot_count, pluralize
+from leaselib._monitoring.display import (
+    PURGE_WARNING,
+    format_failed_slots,
+    format_lost_slots,
+    pluralize,
+)
 from leaselib._monitoring.rerun_advice import success_covers_missed
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
@@ -104,9 +109,9 @@ class JobForms(Forms):
     def _dismiss_failed_form(self) -> Html | None:
         job = self.job
         if job.failed_slots:
-            extent = f"This dismisses {_count_failed(job)}."
+            extent = f"This dismisses {format_failed_slots(job)}."
             if job.queued_reruns:
-                extent = f"This dismisses {_count_failed(job)}, and any further ones that wait for a rerun."
+                extent = f"This dismisses {format_failed_slots(job)}, and any further ones that wait for a rerun."
         elif job.failed and job.failures and not job.lost:  # An extra run has failed, or each slot waits for a rerun.
             extent = "The job will no longer count as failed."
         else:
@@ -116,7 +121,7 @@ class JobForms(Forms):
     def _dismiss_lost_form(self) -> Html | None:
         if not self.job.lost:
             return None
-        text = f"This dismisses {_count_lost(self.job)}. {DISMISS_NOTE}"
+        text = f"This dismisses {format_lost_slots(self.job)}. {DISMISS_NOTE}"
         return self.form("dismiss", note(text), self.snapshot("lost"))
 
     def _resume_form(self) -> Html | None:
@@ -166,7 +171,7 @@ class JobForms(Forms):
         sentences = ["This deletes the finished runs with their errors and logs."]
         if job.failed_slots:
             sentences.append(
-                f"It also drops {_count_failed(job)} from the missing work, so no repair reruns that work."
+                f"It also drops {format_failed_slots(job)} from the missing work, so no repair reruns that work."
             )
         elif job.failures and job.queued_reruns:
             sentences.append("It also drops the failed slots from the missing work.")
@@ -181,22 +186,14 @@ class JobForms(Forms):
             return None
         sentences = ["The one-off will not run." if job.waiting_one_off else "The job will not run again."]
         dropped = [
-            _count_failed(job) if job.failed_slots else None,
-            _count_lost(job) if job.lost else None,
+            format_failed_slots(job) if job.failed_slots else None,
+            format_lost_slots(job) if job.lost else None,
             pluralize(job.queued_reruns, "queued rerun") if job.queued_reruns else None,
         ]
         if any(dropped):
             sentences.append(f"This also drops its missing work: {', '.join(filter(None, dropped))}.")
         sentences.append("It cannot be undone.")
         return self.form("delete", note(" ".join(sentences)), self.snapshot("schedule", "one_off", "failed", "lost"))
-
-
-def _count_failed(job: JobView) -> str:
-    return "1 failed slot" if len(job.failed_slots) == 1 else f"{format_failed_count(job)} failed slots"
-
-
-def _count_lost(job: JobView) -> str:
-    return format_slot_count(sum(lost.count for lost in job.lost), "lost slot")
 
 
 def _as_typed(description: str | None) -> str:
