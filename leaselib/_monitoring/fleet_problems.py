@@ -102,6 +102,12 @@ def find_outage(fleet: Fleet, *, has_jobs: bool) -> Problem | None:
     return Problem(Status.NO_INSTANCE, "No instance is running", remedy)
 
 
+def advise_on_busy_threads(fleet: Fleet) -> str | None:
+    """Return advice if no thread was free. That is no problem by itself, because a burst of jobs ends on its own."""
+    busy, total = fleet.workers
+    return f"Every thread was busy at the instances' last reports. {remedies.BACKLOG}" if busy >= total > 0 else None
+
+
 def hung_jobs_of(instance: Instance) -> list[str]:
     """Return the jobs with a hung call on a running instance.
 

@@ -167,6 +167,15 @@ def test_job_that_an_instance_cannot_run_is_a_problem_before_it_is_overdue(recor
         assert "unknown argument" not in page_text(records, url, details=False)
 
 
+@pytest.mark.parametrize("busy", [3, 4])
+def test_busy_threads_are_reported_only_if_none_is_free(capsys, busy):
+    records = Records()
+    records.start("a", busy_workers=busy)
+    records.register("sync")
+    for text in (status_text(records, capsys), page_text(records, "/"), page_text(records, "/instances")):
+        assert ("Every thread was busy" in text) == (busy == 4)
+
+
 def test_outage_is_reported_even_if_no_instance_has_left_a_report(capsys):
     records = Records()
     records.register("sync")

@@ -23,7 +23,7 @@ from leaselib._monitoring.display import (
     lease_state,
     pluralize,
 )
-from leaselib._monitoring.fleet_problems import fleet_problems, jobs_with_hung_calls
+from leaselib._monitoring.fleet_problems import advise_on_busy_threads, fleet_problems, jobs_with_hung_calls
 from leaselib._monitoring.listing import JobCount, JobFilter
 from leaselib._monitoring.problems import Status, job_problems
 from leaselib._monitoring.rerun_advice import RerunAdvice
@@ -70,6 +70,8 @@ def format_header(url: str, namespace: str, snapshot: Snapshot) -> list[str]:
     }
     if problems := _format_problems(snapshot, fleet):
         fields["problems"] = problems
+    if busy_threads := advise_on_busy_threads(fleet):
+        fields["busy"] = busy_threads
     if jobs := snapshot.jobs_with_failed_slots:
         others = " and other jobs" if len(jobs) > 1 else ""
         advice = remedies.advise_repair()
