@@ -26,6 +26,31 @@ import queue_that_is_not_installed
 @scheduler.scheduled_job("cron")
 def publish():
     pass
+
+def notify():
+    from leaselib.integrations.django import scheduler
+"""
+SCRIPT = """
+from leaselib import Scheduler
+
+scheduler = Scheduler("memory://")
+
+@scheduler.every(seconds=1)
+def publish():
+    pass
+
+raise SystemExit("run_forever() would block here")
+"""
+OTHER_SPELLINGS = """
+from leaselib import Every
+from leaselib.integrations.django import scheduler as jobs
+
+jobs.add(lambda: None, Every(1), name="added")
+
+if jobs is not None:
+    @jobs.every(seconds=1)
+    def indented():
+        pass
 """
 
 
@@ -45,6 +70,13 @@ def test_worker_runs_the_job_in_tasks_py_and_leaves_other_queues_alone(project):
     project.write("blog/tasks.py", OTHER_QUEUE)
     with project.running("django", "leaselib", "worker"):
         project.wait_for_success("refresh")
+
+
+def test_import_of_the_scheduler_decides_whether_tasks_py_is_imported(project):
+    project.write("shop/tasks.py", OTHER_SPELLINGS)
+    project.write("blog/tasks.py", SCRIPT)
+    list_jobs = "from leaselib.integrations.django import scheduler; print(sorted(scheduler.jobs))"
+    assert "['added', 'indented']" in project.run("django", "shell", "-c", list_jobs)
 
 
 @pytest.mark.parametrize("module", ["tasks", "cron"])
