@@ -93,3 +93,29 @@ def test_testing_switches_the_store_only_under_a_test_runner(tmp_path, command, 
     project.run(*command)
     with SQLiteStore(tmp_path / "real.db") as store:
         assert len(store.jobs()) == stored
+
+
+PLUGIN_HOST = """
+import importlib
+import pluggy
+
+class Plugin:
+    @pluggy.HookimplMarker("shop")
+    def load(self):
+        importlib.import_module("staging")
+
+plugins = pluggy.PluginManager("shop")
+plugins.register(Plugin())
+plugins.hook.load()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.system
+def test_site_that_has_the_plugin_system_of_pytest_keeps_its_store(tmp_path):
+    project = Project(tmp_path)
+    project.write("staging.py", STAGING)
+    project.write("plugin_host.py", PLUGIN_HOST)
+    project.run("plugin_host")
+    with SQLiteStore(tmp_path / "real.db") as store:
+        assert len(store.jobs()) == 1
