@@ -99,6 +99,7 @@ class OwnerCheck:
 
 
 def _describe_conflict(ours: Mapping[str, str], theirs: Mapping[str, str], instance: Instance) -> str | None:
+    # The function names of 1.2.8 never have the hash of HOME, so a missing hash proves nothing there.
     publishes_home = instance.version != "1.2.8"
     if ours["user"] != theirs["user"]:
         difference, setting = f"as the user {theirs['user']!r}", "LOGNAME"
