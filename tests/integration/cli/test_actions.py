@@ -42,6 +42,17 @@ def test_pause_and_resume_default_to_all_jobs(cli, db):
     assert cli("resume", db.url) == (0, "No jobs are paused.\n", "")
 
 
+def test_status_names_a_pause_of_all_jobs_and_the_command_that_ends_it(cli, db):
+    cli("pause", db.url, "--handler", "send")
+    cli("pause", db.url)
+    report = " ".join(cli("status", db.url).out.split())
+    assert "paused all jobs, including new ones. To end that pause, use `leaselib resume " in report
+    cli("resume", db.url)
+    report = " ".join(cli("status", db.url).out.split())
+    assert "paused handlers send" in report
+    assert "all jobs" not in report
+
+
 def test_cancel_accepts_a_slot_from_its_own_error_message(cli, db):
     for ago in (300, 200, 100):
         db.add_run("sync", "running", ago=ago)
