@@ -9,7 +9,7 @@ import pytest
 
 from leaselib import At, Every, Scheduler, overview
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command
+from tests.system.backups.manual import run_command, run_span, section
 from tests.system.backups.procedures import PREFERRING, Operator, switch_stores
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -158,6 +158,24 @@ class Reminders:
                 return view.state in ("success", "failed") or view.paused or is_for_later
 
             until(lambda: all(map(is_settled, overview(worker.store))), "the due reminders to be sent")
+
+
+def test_pause_of_all_jobs_outlasts_a_switch(stack, database, new_url):
+    site = Reminders(stack)
+    now = datetime.now(timezone.utc)
+    site.change(database.url, {"before": now})
+    assert run_command("leaselib pause URL --yes", URL=database.url) == 0
+    site.change(database.url, {"during": now})
+
+    switch_stores(database.url, new_url)
+    run_span(section("Start everything"), "leaselib pause", STORE=new_url)
+    site.change(new_url, {"after": now})
+    site.serve(new_url)
+    assert site.sent == []
+
+    assert run_command("leaselib resume URL", URL=new_url) == 0
+    site.serve(new_url)
+    assert sorted(site.sent) == ["after", "before", "during"]
 
 
 class RollbackOperator(Operator):
