@@ -70,6 +70,7 @@ def test_fails_without_running_instance(cli, db):
     result = cli("run", db.url, "sync")
     assert result.code == 1
     assert "No running instance has job 'sync'" in result.err
+    assert f"check {db.url}` to test the store" in result.err
 
 
 @pytest.mark.parametrize("output_format", [[], ["--json"]])
