@@ -107,6 +107,16 @@ def test_values_name_a_cause_if_they_are_few_and_repeat(keys, sizes):
     assert group_sizes([describe_error(KeyError(key)) for key in keys]) == sizes
 
 
+@pytest.mark.parametrize("duration", ["1{} s", "3000{}ms", "1{}.5 seconds", "10.{}s", "1{} minutes"])
+def test_durations_name_no_cause_although_they_repeat(duration):
+    errors = [
+        f"TimeoutError: '{host}' did not respond within {duration.format(number % 3)}"
+        for host in ("mail", "bank")
+        for number in range(6)
+    ]
+    assert group_sizes(errors) == [6, 6]
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_row_selects_exactly_its_jobs(records, seed):
     choose = random.Random(seed).choice
