@@ -131,12 +131,22 @@ class Clients:
         """Pause a job, or all jobs."""
         self._call("pause", lambda store: store.pause(action.job), job=action.job, until_ms=None)
         sleep_ms(action.duration_ms)
-        self._call("resume", lambda store: store.resume(action.job), job=action.job)
+        self._resume(action.job)
 
-    def pause_until_bulk_resume(self, action):
+    def pause_with_bulk_resume(self, action):
+        """Pause a job, and resume all jobs. Since 2.0, the job stays paused, so later resume it by name too."""
         self._call("pause", lambda store: store.pause(action.job), job=action.job, until_ms=None)
-        sleep_ms(action.duration_ms)
-        self._call("resume", lambda store: store.resume())
+        if is_before_2_0():
+            sleep_ms(action.duration_ms)
+            self._resume(None)
+        else:
+            for job in (None, action.job):
+                sleep_ms(action.duration_ms // 2)
+                self._resume(job)
+
+    def _resume(self, job):
+        ends_named_pause = job is not None or is_before_2_0()
+        self._call("resume", lambda store: store.resume(job), job=job, ends_named_pause=ends_named_pause)
 
     def timed_pause(self, action):
         until_ms = now_ms() + action.duration_ms
@@ -305,6 +315,10 @@ class Clients:
 
 def has_partial_repairs():
     """Return whether the release under test has `rerun --failed` and `--lost`, with which its defects were found."""
+    return is_before_2_0()
+
+
+def is_before_2_0():
     from leaselib import __version__
 
     return __version__.startswith(("0.", "1."))

@@ -245,11 +245,21 @@ class Day:
         return self.healthy_parts(since_ms, until_ms) == [(since_ms, until_ms)]
 
     def pauses(self, job):
-        """Return the periods in which the store had a pause of the job or of its handler."""
+        """Return the periods in which the store had a pause of the job, of its handler or of all jobs."""
         if job not in self._pauses:
             of_handler = [entry for entry in self.entries("handler_pause") if entry.handler == source_of(job)]
-            self._pauses[job] = [*_paused_periods(self.entries("record", job)), *_paused_periods(of_handler)]
+            series = (self.entries("record", job), of_handler, self._holds_of(job))
+            self._pauses[job] = [period for entries in series for period in _paused_periods(entries)]
         return self._pauses[job]
+
+    def _holds_of(self, job):
+        """Return the changes of the hold that concern a job. A job in code is paused only through its record."""
+        source = source_of(job)
+        if source == CODE:
+            return []
+        return [
+            one for one in self.entries("hold") if one.only_job in (None, job) and one.only_handler in (None, source)
+        ]
 
     def records_between(self, job, since_ms, until_ms):
         """Return the states that the job's record had during a period."""

@@ -44,7 +44,7 @@ CENSUS_INTERVAL_MS = 14_300
 FULL_HISTORY = 10_000
 MAX_LAG_MS = 12_000
 """A held or duplicated request reaches the store at most this late."""
-PAUSES = ("pause", "pause", "pause_until_bulk_resume", "timed_pause")
+PAUSES = ("pause", "pause", "pause_with_bulk_resume", "timed_pause")
 HANDLER_PAUSES = ("pause_handler", "pause_handler", "timed_pause_of_handler")
 REPAIRS = ("rerun_lost", "rerun_lost", "rerun", "rerun", "dismiss")
 STEADY_JOBS = ("sync:steady", "mail:steady", "nobody:steady")

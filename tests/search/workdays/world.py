@@ -14,6 +14,7 @@ from tests.support.virtual_threads import KERNEL, START_S
 
 START_MS = START_S * 1_000
 MAX_WAIT_MS = 300_000
+HOLD_ENTRY = "(all jobs)"
 RECORD_WRITES = ("ClaimRequest", "UpdateJobMetadata", "DeleteExpiredJob", "Purge")
 """The requests that can change what a `record` entry shows."""
 RUN_DELETIONS = ("ClaimRequest", "DeleteExpiredJob", "Purge")
@@ -187,10 +188,24 @@ class World:
             elif kind == "UpdateJobMetadata" and response:
                 self._observe_update(sender, request)
             elif kind == "PutEntry" and request.kind == "handler-pauses":
-                self.log("handler_pause", handler=request.name, pause=_times(json.loads(request.text)[:2]))
+                self._observe_pause_entry(request.name, request.text)
         if writers:
             self._observe_records(writers)
         return responses
+
+    def _observe_pause_entry(self, name, text):
+        """Log a handler's pause, or the hold, which extends a pause of all jobs to the jobs that are created later.
+
+        A resume of one job or handler releases it from the hold. Log that as a hold that has ended for only those jobs.
+        """
+        if name == HOLD_ENTRY:
+            self.log("hold", pause=_times(json.loads(text)[:2]), only_job=None, only_handler=None)
+        elif not name.startswith(HOLD_ENTRY):
+            self.log("handler_pause", handler=name, pause=_times(json.loads(text)[:2]))
+        elif text:  # A new hold deletes the releases, with an empty text.
+            release = json.loads(text)
+            ended = _times([release["at_ms"]] * 2)
+            self.log("hold", pause=ended, only_job=release["job"], only_handler=release["handler"])
 
     def _observe_preview(self, sender, request, outcomes):
         for (job, slot_ms), outcome in zip(request.slots, outcomes, strict=True):
