@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from leaselib import At
+from leaselib import At, Every
 from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail
 
 
@@ -16,6 +16,33 @@ def test_tries_and_the_rerun_of_the_last_one_share_the_slot():
         site.play(*[noting(slots, fail)] * 3, noting(slots))
         site.repair()
     assert (slots, site.sent) == ([site.start + MINUTE] * 4, ["tea"])
+
+
+def test_rerun_of_a_lost_try_gets_the_time_of_the_one_off():
+    site, slots = Site(), []
+    with site.simulation:
+        site.play(fail, noting(slots), minutes=2, max_late=60, catch_up=0)
+        site.simulation.kill()
+        site.simulation.advance(minutes=30)
+        site.simulation.start()
+        site.simulation.advance(minutes=1)
+        assert slots == []
+        site.repair()
+    assert slots == [site.start + MINUTE]
+
+
+def test_rerun_of_a_slot_that_was_lost_while_the_job_recurred_keeps_that_slot():
+    site, slots = Site(), []
+    site.steps += [noting(slots)] * 2
+    with site.simulation:
+        site.simulation.kill()
+        site.store.put_job(JOB, "remind", Every(minutes=10, start=site.start + 5 * MINUTE), kwargs={"text": "tea"})
+        site.simulation.advance(minutes=7)
+        site.put(minute=1)
+        site.simulation.start()
+        site.simulation.advance(minutes=1)
+        site.repair()
+    assert slots == [site.start + MINUTE, site.start + 5 * MINUTE]
 
 
 def test_takeover_of_a_later_try_keeps_the_slot():
