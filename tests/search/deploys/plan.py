@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, field
 from random import Random
 
-from leaselib import At, Every
+from leaselib import At, Every, __version__
 from leaselib._util.clock import from_ms
 from tests.support.harness import START_MS
 
@@ -39,7 +39,14 @@ class Job:
         return self.options[release].get("max_late", 60) * 1000
 
     def jitter_ms(self, release):
-        """Return the longest jitter, as the manual states it."""
+        """Return the longest jitter, as the manual states it. Before 2.0, it did not apply in full to a one-off."""
+        options = self.options[release]
+        if self.gap_ms is None and "jitter" in options and not __version__.startswith(("0.", "1.")):
+            return min(options["jitter"] * 1000, self.max_late_ms(release) // 2)
+        return self.capped_jitter_ms(release)
+
+    def capped_jitter_ms(self, release):
+        """Return the jitter that fits between two slots. Deploys aim at it, so a seed has one plan on all releases."""
         options, gap_ms = self.options[release], self.gap_ms or 10_000
         wanted_ms = min(options["jitter"] * 1000, gap_ms * 3 // 4) if "jitter" in options else min(1000, gap_ms // 10)
         return min(wanted_ms, self.max_late_ms(release) // 2)
@@ -88,7 +95,7 @@ def make_plan(seed):
     plan.instances = [Lifetime(START_MS) for _ in range(rng.choice((1, 1, 2)))]
 
     # Half of the plans aim every deploy at the longest jitter, so that a slot must be passed on several times.
-    targets = plan.jobs if rng.random() < 0.5 else [max(plan.jobs, key=lambda job: job.jitter_ms(0))]
+    targets = plan.jobs if rng.random() < 0.5 else [max(plan.jobs, key=lambda job: job.capped_jitter_ms(0))]
     moments = sorted(_draw_moment(rng, rng.choice(targets)) for _ in range(DEPLOYS))
     first_new = rng.randrange(DEPLOYS) if plan.complication == "changed options" else DEPLOYS
     ended_ms = START_MS
@@ -128,7 +135,7 @@ def _draw_options(rng, plan):
 def _draw_moment(rng, job):
     """Return a time near the beginning, the middle or the end of the jitter of one of a job's slots."""
     share = rng.choice((0, rng.random(), rng.random(), 1))
-    return rng.choice(job.slots) + round(share * job.jitter_ms(0)) + rng.randint(-500, 500)
+    return rng.choice(job.slots) + round(share * job.capped_jitter_ms(0)) + rng.randint(-500, 500)
 
 
 def _add_deploy(rng, plan, moment_ms, release):
