@@ -16,7 +16,7 @@ import psycopg
 import redis
 from harness.common import STORES, claim, markdown_table, number, store_url
 
-from leaselib._model.requests import Finish
+from leaselib._leases.requests import Finish
 from leaselib._util.clock import to_ms
 from leaselib.stores import Store, open_store
 

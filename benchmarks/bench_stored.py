@@ -25,7 +25,7 @@ from typing import NamedTuple
 from harness.common import store_url, versions
 
 from leaselib import At, RunContext, Scheduler, Store, StoredJob, open_store
-from leaselib._model.requests import FindJobs
+from leaselib._leases.requests import FindJobs
 
 PROCESSES = multiprocessing.get_context("spawn")
 FILL_BATCH = 1_000

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, get_args
 
-from leaselib._model.enums import EventReason
+from leaselib._leases.enums import EventReason
 
 EventName = Literal[
     "start",

@@ -12,8 +12,8 @@ from leaselib._core.io.outbox import PendingRequest
 from leaselib._core.io.store_clock import CLOCK_STEP_MS
 from leaselib._core.shared_state import CoreState
 from leaselib._core.state.job import ErrorScope, LoadedJob
-from leaselib._model.records import Pong
-from leaselib._model.requests import Ping
+from leaselib._leases.records import Pong
+from leaselib._leases.requests import Ping
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 

@@ -28,10 +28,10 @@ from leaselib._core.state.attempt import ActiveAttempt, AttemptState
 from leaselib._core.state.capacity import WorkerCapacity
 from leaselib._core.state.job import Claim, LoadedJob
 from leaselib._core.timing import Timing
-from leaselib._model.entries import PRESENCE_INTERVAL_MS, InstanceInfo
-from leaselib._model.enums import SkipReason
+from leaselib._leases.entries import PRESENCE_INTERVAL_MS, InstanceInfo
+from leaselib._leases.enums import SkipReason
+from leaselib._leases.records import RunRecord
 from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.records import RunRecord
 from leaselib._util.randomness import RandomSource
 
 MAX_HUNG_HANDLERS = 3

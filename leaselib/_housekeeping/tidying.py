@@ -15,16 +15,16 @@ from __future__ import annotations
 
 from leaselib._housekeeping.expiry import delete_expired_jobs
 from leaselib._housekeeping.scan import BATCH_SIZE, START, Scan, Walk
-from leaselib._model.decoding import skip_invalid
-from leaselib._model.entries import EntryKind, InstanceInfo, RunKey, short_digest
+from leaselib._leases.decoding import skip_invalid
+from leaselib._leases.entries import EntryKind, InstanceInfo, RunKey, short_digest
+from leaselib._leases.metadata import MetadataChanges, removal, request_change
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import PutEntry
+from leaselib._leases.views import Instance
 from leaselib._model.fleet import Fleet, is_registering, registrants_of
-from leaselib._model.metadata import MetadataChanges, removal, request_change
-from leaselib._model.records import JobState
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, hiding, newest_registration, registrations_of
-from leaselib._model.requests import PutEntry
 from leaselib._model.run_requests import after_caller_left
 from leaselib._model.unsettled import first_unsettled_ms
-from leaselib._model.views import Instance
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms

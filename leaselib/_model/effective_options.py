@@ -20,10 +20,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
+from leaselib._leases.decoding import skip_invalid
+from leaselib._leases.entries import InstanceInfo
+from leaselib._leases.records import JobState
 from leaselib._model import registry
-from leaselib._model.decoding import skip_invalid
-from leaselib._model.entries import InstanceInfo
-from leaselib._model.records import JobState
 
 DEFAULT_MAX_ATTEMPTS = 3
 DEFAULT_JITTER_MS = 1_000

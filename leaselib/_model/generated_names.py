@@ -20,7 +20,7 @@ from __future__ import annotations
 import re
 import zlib
 
-from leaselib._model.records import JobState
+from leaselib._leases.records import JobState
 from leaselib._model.registry import VERSION_LENGTH
 from leaselib._util.validation import MAX_NAME_LENGTH
 

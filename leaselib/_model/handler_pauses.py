@@ -16,10 +16,10 @@ import json
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from leaselib._model.decoding import optional, required, skip_invalid
-from leaselib._model.entries import Entry, short_digest
-from leaselib._model.metadata import Pause
-from leaselib._model.rules import MAX_TIME_MS
+from leaselib._leases.decoding import optional, required, skip_invalid
+from leaselib._leases.entries import Entry, short_digest
+from leaselib._leases.metadata import Pause
+from leaselib._leases.rules import MAX_TIME_MS
 
 HOLD: Final = "(all jobs)"
 RELEASE_PREFIX: Final = f"{HOLD} "

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from leaselib._model.job_facts import JobFacts
-from leaselib._model.metadata import MetadataChanges, Pause
-from leaselib._model.requests import Change
+from leaselib._leases.job_facts import JobFacts
+from leaselib._leases.metadata import MetadataChanges, Pause
+from leaselib._leases.requests import Change
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Literal, NamedTuple
 
-from leaselib._model.records import JobState
+from leaselib._leases.records import JobState
 from leaselib._model.slots import read_schedule
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso

@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 
+from leaselib._leases.views import Instance
 from leaselib._model.fleet import Fleet
-from leaselib._model.views import Instance
 from leaselib._monitoring import remedies
 from leaselib._monitoring.listing import Counts, JobCount
 from leaselib._monitoring.problems import Problem, Status, job_problems

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from datetime import datetime
 
-from leaselib._model.entries import HANDLER_PREFIX
-from leaselib._model.records import pause_view
-from leaselib._model.requests import FindJobs, FoundJobs
-from leaselib._model.views import Override
+from leaselib._leases.entries import HANDLER_PREFIX
+from leaselib._leases.records import pause_view
+from leaselib._leases.requests import FindJobs, FoundJobs
+from leaselib._leases.views import Override
 from leaselib._monitoring.conditions import missed_slots
 from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount, JobListing
 from leaselib._util.clock import from_ms

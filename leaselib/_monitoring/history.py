@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._model.requests import GetRun
-from leaselib._model.views import Run
+from leaselib._leases.requests import GetRun
+from leaselib._leases.views import Run
 from leaselib._monitoring.display import format_skip_reason, last_harmless_skip
 from leaselib._monitoring.gaps import CONTEXT_RUNS, Gap, GapKind, find_gaps
 from leaselib._monitoring.rerun_advice import success_covers_missed

@@ -1,15 +1,15 @@
 """Where to look for overdue jobs while a handler is paused.
 
-The `overdue` index orders jobs by the time at which they become overdue (see `_model.rules.indexes`). Pausing a handler
+The `overdue` index orders jobs by the time at which they become overdue (see `_leases.rules.indexes`). Pausing a handler
 does not change its jobs' records, so any number of them can precede a job that really is overdue. If there are many,
 callers instead read the jobs in code, and the due jobs of the other handlers with `unpaused_due_queries`.
 """
 
 from __future__ import annotations
 
+from leaselib._leases.requests import FindJobs
 from leaselib._model.fleet import Fleet
 from leaselib._model.registry import OVERDUE_GRACE_MS
-from leaselib._model.requests import FindJobs
 from leaselib.stores import DEFAULT_TIMEOUT_S, Store
 
 MAX_PAUSED_CANDIDATES = 100

@@ -19,9 +19,9 @@ from collections.abc import Collection
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._model.metadata import Pause
-from leaselib._model.records import JobState
-from leaselib._model.requests import FindJobs
+from leaselib._leases.metadata import Pause
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import FindJobs
 from leaselib._monitoring.listing import SAMPLE_LIMIT, Counts, JobCount, JobFilter, JobListing
 from leaselib._monitoring.overview import read_views
 from leaselib._monitoring.rolling_cache import READS_PER_REFRESH, RollingCache

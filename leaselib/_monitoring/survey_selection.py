@@ -15,9 +15,9 @@ from collections import Counter, defaultdict
 from datetime import datetime
 from typing import NamedTuple
 
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import FindJobs
 from leaselib._model import generated_names
-from leaselib._model.records import JobState
-from leaselib._model.requests import FindJobs
 from leaselib._monitoring.listing import Counts, JobCount, JobFilter, JobListing
 from leaselib._monitoring.summary import MAX_ROWS_PER_HANDLER, Survey, summarize
 from leaselib._monitoring.views import JobView

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from leaselib._model.records import CANCELLED_PREFIX
-from leaselib._model.views import Attempt, Run
+from leaselib._leases.records import CANCELLED_PREFIX
+from leaselib._leases.views import Attempt, Run
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_duration
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._model.requests import FindJobs, IndexedJob
+from leaselib._leases.requests import FindJobs, IndexedJob
 from leaselib._monitoring import conditions
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms

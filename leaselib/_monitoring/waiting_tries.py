@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from leaselib._leases.requests import FindJobs
 from leaselib._model.later_tries import waiting_try
-from leaselib._model.requests import FindJobs
 from leaselib._monitoring.display import describe_tries
 from leaselib._monitoring.failures import read_failure
 from leaselib._monitoring.listing import JobCount, JobListing

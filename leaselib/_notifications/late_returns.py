@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from leaselib._model.records import RunRecord
+from leaselib._leases.records import RunRecord
 from leaselib._monitoring.causes import format_utc
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import escape, format_iso

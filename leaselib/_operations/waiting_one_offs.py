@@ -6,9 +6,9 @@ edited. One that is defined in code gets an override instead, which ends when th
 
 from __future__ import annotations
 
+from leaselib._leases.metadata import MetadataChanges, ScheduleOverride
+from leaselib._leases.records import JobState
 from leaselib._model import later_tries, registry
-from leaselib._model.metadata import MetadataChanges, ScheduleOverride
-from leaselib._model.records import JobState
 from leaselib._model.slots import is_waiting_one_off, read_schedule, schedule_of
 from leaselib._operations.action import Action
 from leaselib._operations.storage import Storage

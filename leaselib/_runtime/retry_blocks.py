@@ -14,8 +14,8 @@ from contextlib import suppress
 from types import TracebackType
 
 from leaselib._core import ActiveAttempt
+from leaselib._leases.records import JobState
 from leaselib._model.later_tries import RetryPolicy, earlier_attempt_may_have_stored_try
-from leaselib._model.records import JobState
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError, LeaselibError
 from leaselib.schedules import At

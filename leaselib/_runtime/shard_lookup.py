@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from leaselib._core import CodeJob, StoreHealth
-from leaselib._model.time_limits import REQUEST_TIMEOUT_S
+from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 from leaselib._util import clock
 from leaselib._util.patience import Patience

@@ -5,7 +5,7 @@ For example, a Redis server may be configured to evict the keys of jobs when its
 
 from __future__ import annotations
 
-from leaselib._model.time_limits import REQUEST_TIMEOUT_S
+from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
 from leaselib._runtime.thread_group import Alarm, ThreadGroup
 from leaselib._util import clock
 from leaselib._util.logs import get_logger

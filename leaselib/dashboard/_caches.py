@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
-from leaselib._model.views import Run
+from leaselib._leases.views import Run
 from leaselib._util import clock
 
 T = TypeVar("T")

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from leaselib._model.metadata import LOST_REASONS
-from leaselib._model.records import JobState
-from leaselib._model.requests import GetRun
+from leaselib._leases.metadata import LOST_REASONS
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import GetRun
 from leaselib._monitoring.failures import common_error, is_in_group, read_failure
 from leaselib._monitoring.search_terms import name_matches
 from leaselib._operations.selection import SelectedState, Selection

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple
 
-from leaselib._model.entries import short_digest
+from leaselib._leases.entries import short_digest
+from leaselib._leases.views import Override
 from leaselib._model.slots import read_schedule
-from leaselib._model.views import Override
 from leaselib._monitoring.views import JobView
 from leaselib.schedules import At
 

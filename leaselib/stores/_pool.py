@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 
-from leaselib._model.requests import AnyRequest, RawResponse, is_read
+from leaselib._leases.requests import AnyRequest, RawResponse, is_read
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Connection, Deadline
 

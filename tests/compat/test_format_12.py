@@ -1,4 +1,4 @@
-"""Release 1.2.8 works with what format 12 has added to stores and exports. `_model.metadata` lists the additions."""
+"""Release 1.2.8 works with what format 12 has added to stores and exports. `_leases.metadata` lists the additions."""
 
 import json
 import subprocess

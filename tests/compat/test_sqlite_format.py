@@ -6,8 +6,8 @@ from contextlib import closing
 from pathlib import Path
 
 from leaselib import SQLiteStore
-from leaselib._model import requests
-from leaselib._model.requests import Finish
+from leaselib._leases import requests
+from leaselib._leases.requests import Finish
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.stores.sqlite import _queries
 from tests.support.store_registry import ManualClock

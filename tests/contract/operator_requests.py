@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from leaselib._model.requests import (
+from leaselib._leases.requests import (
     GetJobStates,
     UpdateJobMetadata,
 )

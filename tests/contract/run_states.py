@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from leaselib._model.records import ClaimResponse
+from leaselib._leases.records import ClaimResponse
 from tests.contract.store_driver import JOB, StoreDriver
 
 

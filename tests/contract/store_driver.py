@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import Any, Literal
 
-from leaselib._model.enums import IndexName
-from leaselib._model.metadata import JobMetadata
-from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import FindJobs, GetJobStates, UpdateJobMetadata
-from leaselib._model.views import Run
+from leaselib._leases.enums import IndexName
+from leaselib._leases.metadata import JobMetadata
+from leaselib._leases.records import ClaimRequest, ClaimResponse
+from leaselib._leases.requests import FindJobs, GetJobStates, UpdateJobMetadata
+from leaselib._leases.views import Run
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
 from tests.support.store_registry import StoreUnderTest

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from leaselib._model.records import ClaimResponse
-from leaselib._model.requests import (
+from leaselib._leases.records import ClaimResponse
+from leaselib._leases.requests import (
     Cancel,
     Finish,
     GetRun,

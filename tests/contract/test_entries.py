@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from leaselib._model.requests import (
+from leaselib._leases.requests import (
     ListEntries,
     PutEntry,
 )

@@ -5,7 +5,7 @@ from typing import get_args
 import pytest
 
 from leaselib import ConfigurationError, Store
-from leaselib._model.enums import IndexName
+from leaselib._leases.enums import IndexName
 
 
 def test_reindex_changes_nothing_and_counts_the_jobs_of_its_namespace(driver):

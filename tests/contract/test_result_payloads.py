@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from leaselib._model.checkpoints import encode_payload, encode_result
-from leaselib._model.requests import (
+from leaselib._leases.checkpoints import encode_payload, encode_result
+from leaselib._leases.requests import (
     Finish,
     GetJobStates,
 )

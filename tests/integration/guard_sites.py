@@ -9,8 +9,8 @@ from typing import NamedTuple
 from unittest import mock
 
 import leaselib
-from leaselib._model.job_facts import JobFacts
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.job_facts import JobFacts
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.updates import Change
 
 

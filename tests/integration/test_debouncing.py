@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, MemoryStore
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations import updates
 from tests.support import stored_runs
 from tests.support.store_registry import each_store

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 import leaselib
-from leaselib._model.records import first_attempt
-from leaselib._model.requests import Heartbeat
-from leaselib._model.rules.runs import close_dead_run
+from leaselib._leases.records import first_attempt
+from leaselib._leases.requests import Heartbeat
+from leaselib._leases.rules.runs import close_dead_run
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis import _script
 from tests.support.history import History, JobProfile, audit, check

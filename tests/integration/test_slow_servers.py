@@ -7,7 +7,7 @@ import pytest
 
 from leaselib import At, PostgresStore, RedisStore, Scheduler, StoreError
 from leaselib._core import Timing
-from leaselib._model import requests
+from leaselib._leases import requests
 from leaselib._util.patience import Patience
 from tests.support.postgres_servers import postgres_server
 from tests.support.proxy import Proxy

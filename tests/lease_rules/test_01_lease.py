@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib._model.views import Attempt, Run
+from leaselib._leases.views import Attempt, Run
 from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
 from tests.support.core_scenarios import without_catch_up
 from tests.support.harness import START_MS, World

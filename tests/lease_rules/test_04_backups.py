@@ -6,8 +6,8 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib._model.requests import ScanExpired
-from leaselib._model.views import Attempt, Run
+from leaselib._leases.requests import ScanExpired
+from leaselib._leases.views import Attempt, Run
 from leaselib._util.clock import to_ms
 from tests.contract.store_driver import JOB, StoreDriver, reported_run
 from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE, OneJob

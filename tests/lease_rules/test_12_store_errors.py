@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from leaselib import StoreError
-from leaselib._model.store_errors import RejectionError
+from leaselib._leases.store_errors import RejectionError
 from tests.lease_rules.one_job import HEARTBEAT, LEASE
 from tests.support.harness import Delivery, Work, lost_request, lost_response
 

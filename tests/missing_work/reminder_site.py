@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from leaselib import At, Scheduler, overview
-from leaselib._model.requests import Finish, UpdateJobMetadata
+from leaselib._leases.requests import Finish, UpdateJobMetadata
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 

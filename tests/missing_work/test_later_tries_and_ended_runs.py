@@ -2,8 +2,8 @@
 
 import pytest
 
-from leaselib._model.records import CANCELLED_PREFIX
-from leaselib._model.requests import Cancel, Release
+from leaselib._leases.records import CANCELLED_PREFIX
+from leaselib._leases.requests import Cancel, Release
 from leaselib._util.clock import to_ms
 from tests.missing_work.reminder_site import JOB, Site, fail, is_next_try
 

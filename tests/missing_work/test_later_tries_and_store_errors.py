@@ -6,8 +6,8 @@ from itertools import pairwise
 import pytest
 
 from leaselib import StoreError
-from leaselib._model.requests import GetJobStates, UpdateJobMetadata
-from leaselib._model.store_errors import RejectionError
+from leaselib._leases.requests import GetJobStates, UpdateJobMetadata
+from leaselib._leases.store_errors import RejectionError
 from tests.missing_work.reminder_site import JOB, Site, fail, is_finish, is_next_try
 from tests.support.tiers import release_except
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from leaselib import At, overview
-from leaselib._model.requests import GetRun
+from leaselib._leases.requests import GetRun
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms

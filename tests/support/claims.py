@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import ClaimResponse, Run, Store, StoreError
-from leaselib._model.requests import PutEntry, UpdateJobMetadata
+from leaselib._leases.requests import PutEntry, UpdateJobMetadata
 
 tokens = (f"token-{n}" for n in itertools.count())
 

@@ -18,7 +18,7 @@ import json, sys
 from django.conf import settings
 from django.db import connection, transaction
 from leaselib import open_store
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 
 settings.configure(DATABASES={"default": json.loads(sys.argv[2])})
 store = open_store(sys.argv[1])

@@ -7,8 +7,8 @@ from urllib.parse import quote
 import pytest
 
 from leaselib import StoreError
-from leaselib._model import requests
-from leaselib._model.records import ClaimRequest
+from leaselib._leases import requests
+from leaselib._leases.records import ClaimRequest
 from leaselib._util.clock import to_ms
 from tests.support.claims import claim, due, win
 

@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib import MemoryStore, StoreError
-from leaselib._model.requests import GetJobStates
-from leaselib._model.run_input import RunInput
+from leaselib._leases.requests import GetJobStates
+from leaselib._leases.run_input import RunInput
 from leaselib._util import clock
 from tests.support import stored_runs
 from tests.support.job_records import START, Records

@@ -9,8 +9,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib import Every, Scheduler, StoreError
-from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import FindJobs, GetJobStates
+from leaselib._leases.records import ClaimRequest
+from leaselib._leases.requests import FindJobs, GetJobStates
 from tests.support.waiting import until
 
 MS = timedelta(milliseconds=1)

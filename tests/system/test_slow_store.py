@@ -8,8 +8,8 @@ import contextlib
 import pytest
 
 from leaselib import At
-from leaselib._model.entries import EntryKind
-from leaselib._model.requests import ListEntries
+from leaselib._leases.entries import EntryKind
+from leaselib._leases.requests import ListEntries
 from tests.support.cluster import Cluster
 from tests.support.proxy import Proxy
 from tests.support.tiers import release_except

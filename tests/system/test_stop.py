@@ -8,8 +8,8 @@ import pytest
 
 from leaselib import Aborted, Every
 from leaselib._config.options import default_workers
-from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import Heartbeat
+from leaselib._leases.records import ClaimRequest
+from leaselib._leases.requests import Heartbeat
 from tests.support.cluster import HEARTBEAT_S, OPTIONS, SLACK_S, intercept_requests, once_in
 from tests.support.deadlines import deadline
 from tests.support.waiting import until

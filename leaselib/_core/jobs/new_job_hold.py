@@ -14,12 +14,12 @@ from collections.abc import Iterable
 from leaselib._core.io.outbox import Query
 from leaselib._core.jobs.code_jobs import CodeJob
 from leaselib._core.shared_state import CoreState
-from leaselib._model.entries import Entry, EntryKind
+from leaselib._leases.entries import Entry, EntryKind
+from leaselib._leases.metadata import Pause
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import ListEntries, UpdateJobMetadata
 from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.metadata import Pause
 from leaselib._model.pause_plans import plan_following_hold
-from leaselib._model.records import JobState
-from leaselib._model.requests import ListEntries, UpdateJobMetadata
 from leaselib.schedules import At
 
 

@@ -18,8 +18,8 @@ from leaselib._core.claims.slots import SlotClaim
 from leaselib._core.io.outbox import Query
 from leaselib._core.shared_state import MAX_WAITING_JOBS, InstanceState
 from leaselib._core.state.job import LoadedJob
-from leaselib._model import rules
-from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib._leases import rules
+from leaselib._leases.requests import FindJobs, FoundJobs, IndexedJob
 from leaselib.errors import StoreError
 
 PAGE_SIZE = 500

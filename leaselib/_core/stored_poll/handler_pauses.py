@@ -6,9 +6,9 @@ from functools import partial
 
 from leaselib._core.io.outbox import Query
 from leaselib._core.shared_state import InstanceState
-from leaselib._model.entries import Entry, EntryKind
+from leaselib._leases.entries import Entry, EntryKind
+from leaselib._leases.requests import ListEntries
 from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.requests import ListEntries
 
 
 def read_handler_pauses(instance: InstanceState) -> None:

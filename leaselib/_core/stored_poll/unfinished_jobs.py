@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from leaselib._core.io.outbox import Query
 from leaselib._core.shared_state import InstanceState
-from leaselib._model.requests import FindJobs, FoundJobs
+from leaselib._leases.requests import FindJobs, FoundJobs
 
 PAGE_SIZE = 500
 

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from leaselib._model import rules
-from leaselib._model.metadata import MetadataChanges
+from leaselib._leases import rules
+from leaselib._leases.metadata import MetadataChanges
+from leaselib._leases.records import JobState, RunRecord
 from leaselib._model.missing import ranges
-from leaselib._model.records import JobState, RunRecord
 
 
 class _Failure(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from leaselib._model.records import RunRecord
+from leaselib._leases.records import RunRecord
 
 RunsResponse = RunRecord | Sequence[RunRecord] | None
 """The response to one of the requests from `reviewing.reads`."""

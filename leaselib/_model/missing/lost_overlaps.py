@@ -11,10 +11,10 @@ The store records the last refused slot as an overlap in both cases, and an inst
 
 from __future__ import annotations
 
-from leaselib._model.job_facts import JobFacts
+from leaselib._leases.job_facts import JobFacts
+from leaselib._leases.records import JobState, RunRecord
 from leaselib._model.missing import displaced
 from leaselib._model.missing.backlog import backlog_times
-from leaselib._model.records import JobState, RunRecord
 from leaselib.schedules import Schedule
 
 

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from leaselib._model import rules
-from leaselib._model.metadata import LAST_REQUEST_KEY
+from leaselib._leases import rules
+from leaselib._leases.metadata import LAST_REQUEST_KEY
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import GetRun, ListRuns, Request
+from leaselib._leases.rules.jobs import with_changes
 from leaselib._model.missing import successes
 from leaselib._model.missing.covering import done_until_ms
 from leaselib._model.missing.failed_runs import find_open_failures, kept_failure_slots
 from leaselib._model.missing.kinds import is_one_off
 from leaselib._model.missing.known_runs import KnownRuns, RunsResponse
 from leaselib._model.missing.review import Review
-from leaselib._model.records import JobState
-from leaselib._model.requests import GetRun, ListRuns, Request
-from leaselib._model.rules.jobs import with_changes
 from leaselib.schedules import Schedule
 
 REVIEWED_RUNS = 100

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from leaselib._model.time_limits import BRIEF_TIMEOUT_S
+from leaselib._leases.time_limits import BRIEF_TIMEOUT_S
 from leaselib._util.patience import Patience
 
 MIN_STOP_MS = 6_000

@@ -5,8 +5,8 @@ Their slots stay listed as missing. A `rerun` command that waits for those rerun
 
 from __future__ import annotations
 
-from leaselib._model.records import JobState
-from leaselib._model.requests import FindJobs
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import FindJobs
 from leaselib._operations.action import Action
 from leaselib._operations.repair.queueing import plan_drop
 from leaselib._operations.results import JobErrors

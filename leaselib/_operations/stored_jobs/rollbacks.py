@@ -11,8 +11,8 @@ from typing import Any, cast
 
 from leaselib._hosts.django import transactions
 from leaselib._hosts.django.transactions import commit_callbacks
-from leaselib._model.metadata import MetadataChanges
-from leaselib._model.records import JobState
+from leaselib._leases.metadata import MetadataChanges
+from leaselib._leases.records import JobState
 from leaselib._operations.storage import Storage, read_state
 from leaselib._operations.stored_jobs.put_planning import plan_delete
 from leaselib._operations.updates import Change, update_job

@@ -19,7 +19,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from leaselib._hosts.django import commit_groups, transactions
-from leaselib._model.records import JobState
+from leaselib._leases.records import JobState
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
 from leaselib._operations.stored_jobs.separate_writes import write_now, write_with_retries

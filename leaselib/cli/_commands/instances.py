@@ -14,8 +14,8 @@ from __future__ import annotations
 import argparse
 from datetime import datetime
 
-from leaselib._model.records import JobState
-from leaselib._model.views import Instance
+from leaselib._leases.records import JobState
+from leaselib._leases.views import Instance
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration, format_time

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.views import Run
+from leaselib._leases.views import Run
 from leaselib.cli._demo.application import HEARTBEAT_S, LEASE_S, STEPS
 
 RUNNERS = ("app-1", "app-2", "app-3")

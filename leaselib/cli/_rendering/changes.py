@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from leaselib._model.views import Run
+from leaselib._leases.views import Run
 from leaselib._monitoring.display import current_runs, describe_error, format_run_duration, lease_state
 from leaselib._monitoring.problems import Status
 from leaselib._monitoring.views import JobView

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Literal
 
+from leaselib._leases.views import Instance, Override, Run
 from leaselib._model.fleet import WorkerCount
-from leaselib._model.views import Instance, Override, Run
 from leaselib._monitoring.display import (
     age_s,
     describe_error,

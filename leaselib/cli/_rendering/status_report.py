@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
+from leaselib._leases.records import epoch_ms
+from leaselib._leases.views import Run
 from leaselib._model.fleet import Fleet
-from leaselib._model.records import epoch_ms
-from leaselib._model.views import Run
 from leaselib._monitoring import remedies
 from leaselib._monitoring.display import (
     LEFT_TO_NEXT_SUCCESS,

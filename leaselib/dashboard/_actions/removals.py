@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from leaselib._model.records import JobState
+from leaselib._leases.records import JobState
 from leaselib._monitoring.display import pluralize
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.dismissing import Dismissing

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from leaselib._model.views import Run
+from leaselib._leases.views import Run
 from leaselib._operations.cancel_and_purge import CancelAndPurge
 from leaselib._operations.manual_runs.reruns import Reruns
 from leaselib.dashboard._actions.slots import check_slot_unchanged, chosen_slot, named_slot

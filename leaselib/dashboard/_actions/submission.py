@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from leaselib._model.records import JobState
-from leaselib._model.views import Run
+from leaselib._leases.records import JobState
+from leaselib._leases.views import Run
 from leaselib._monitoring.overview import overview
 from leaselib._monitoring.views import JobView
 from leaselib._operations.repair.plan import RepairPlan

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from datetime import datetime
 
-from leaselib._model.views import Attempt, Run
+from leaselib._leases.views import Attempt, Run
 from leaselib._monitoring.display import pluralize
 from leaselib._util.formatting import format_duration
 from leaselib.dashboard._html import Html, element

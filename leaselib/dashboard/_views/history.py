@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from datetime import datetime
 
-from leaselib._model.views import Run
+from leaselib._leases.views import Run
 from leaselib._monitoring.display import describe_error, format_slot_count, last_progress
 from leaselib._monitoring.failures import error_line
 from leaselib._monitoring.gaps import Gap

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from leaselib._model.views import Run
+from leaselib._leases.views import Run
 from leaselib._monitoring.display import CANCEL_WARNING
 from leaselib._monitoring.gaps import Gap
 from leaselib._monitoring.views import JobView

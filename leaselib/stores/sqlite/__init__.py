@@ -1,6 +1,6 @@
 """The SQLite store.
 
-The lease rules run in Python (`_model.rules`), inside a transaction. A batch of requests passes through these modules:
+The lease rules run in Python (`_leases.rules`), inside a transaction. A batch of requests passes through these modules:
 
     _store          the public class, with its settings (`_config`)
     _connection     takes the write lock (`_locking`), runs the batch in one transaction, and translates `_errors`

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._model.views import Attempt
+from leaselib._leases.views import Attempt
 from leaselib._util.clock import from_ms
 from leaselib.cli._demo import scenario
 from leaselib.cli._demo.application import STEPS

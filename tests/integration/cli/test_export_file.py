@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib._model.records import epoch_ms
+from leaselib._leases.records import epoch_ms
 from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.items import Header
 

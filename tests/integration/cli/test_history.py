@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At
-from leaselib._model.checkpoints import encode_payload
-from leaselib._model.requests import Finish
+from leaselib._leases.checkpoints import encode_payload
+from leaselib._leases.requests import Finish
 from leaselib._monitoring.display import PURGE_WARNING
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso, format_time

@@ -9,7 +9,7 @@ import pytest
 import sqlalchemy
 
 from leaselib import At, ConfigurationError, Every, Store, StoreError
-from leaselib._model.requests import GetJobStates, ListEntries, ListRuns, Ping, PutEntry, UpdateJobMetadata
+from leaselib._leases.requests import GetJobStates, ListEntries, ListRuns, Ping, PutEntry, UpdateJobMetadata
 from leaselib.stores.postgres import _transactions
 from tests.support import stored_runs
 from tests.support.orm import transaction, update_jobs_with_django

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 from leaselib import StoreError
-from leaselib._model.requests import (
+from leaselib._leases.requests import (
     DeleteExpiredJob,
     Finish,
     GetJobStates,

@@ -10,7 +10,7 @@ import pytest
 import tenacity
 
 from leaselib import Every, Scheduler, StoreError
-from leaselib._model.requests import Purge
+from leaselib._leases.requests import Purge
 from tests.support.deadlines import deadline
 from tests.support.postgres_servers import pgbouncer, postgres_server
 from tests.support.sql_stores import (

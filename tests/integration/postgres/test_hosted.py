@@ -14,7 +14,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, Scheduler, StoreError
 from leaselib._core import Timing
-from leaselib._model.store_errors import RejectionError
+from leaselib._leases.store_errors import RejectionError
 from leaselib._runtime.engine import Engine
 from leaselib._runtime.settings import RuntimeSettings
 from leaselib.cli import main

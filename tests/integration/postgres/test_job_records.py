@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from leaselib._model.requests import (
+from leaselib._leases.requests import (
     Cancel,
     DeleteExpiredJob,
     FindJobs,

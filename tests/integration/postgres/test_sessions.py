@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from leaselib import Every, Scheduler
-from leaselib._model.requests import Heartbeat
+from leaselib._leases.requests import Heartbeat
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import grants_sql
 from tests.support.postgres_servers import pgbouncer

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._model import requests
+from leaselib._leases import requests
 from leaselib._util.clock import to_ms
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.redis_data import LEASE_INDEX_KEY, MILLISECOND, runs_key, scan

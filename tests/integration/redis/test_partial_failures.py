@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from leaselib import StoreError
-from leaselib._model import requests
+from leaselib._leases import requests
 from leaselib._util.clock import to_ms
 from leaselib.stores._finding import ERROR
 from leaselib.stores.redis import _codec

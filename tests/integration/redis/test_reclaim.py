@@ -5,7 +5,7 @@ import re
 import pytest
 
 from leaselib import StoreError
-from leaselib._model import requests
+from leaselib._leases import requests
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.dismissing import Dismissing
 from leaselib._operations.selection import Selection

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from leaselib import At, Every, Scheduler, StoreError
-from leaselib._model.requests import Purge
+from leaselib._leases.requests import Purge
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.deadlines import deadline
 from tests.support.redis_data import MILLISECOND, current_second, succeeds

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from leaselib import StoreError
-from leaselib._model.records import epoch_ms
+from leaselib._leases.records import epoch_ms
 from leaselib._util.clock import to_ms
 from leaselib.cli import main
 from leaselib.stores.redis._errors import to_store_error

@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 import pytest
 
-from leaselib._model import requests
-from leaselib._model.records import ClaimRequest
+from leaselib._leases import requests
+from leaselib._leases.records import ClaimRequest
 from leaselib._util.clock import to_ms
 from tests.support.claims import assert_transient, claim, due, win
 from tests.support.redis_data import (

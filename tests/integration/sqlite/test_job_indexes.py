@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from leaselib._model.requests import FindJobs, Finish, GetRun, UpdateJobMetadata
+from leaselib._leases.requests import FindJobs, Finish, GetRun, UpdateJobMetadata
 from leaselib._util.clock import to_ms
 from leaselib.stores.sqlite import _codec, _queries, _schema
 from leaselib.stores.sqlite._table import SQLiteTable

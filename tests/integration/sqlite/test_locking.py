@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from leaselib import SQLiteStore, StoreError
-from leaselib._model.requests import Finish
+from leaselib._leases.requests import Finish
 from leaselib._util import clock, randomness
 from leaselib._util.clock import to_ms
 from leaselib.stores.sqlite import _connection, _locking

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from leaselib import At, Every
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 from tests.missing_work.cli.shop import Shop
 from tests.support.stored_runs import state_of
 

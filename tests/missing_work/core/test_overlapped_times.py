@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib._core.planner import overlapped_times
-from leaselib._model.records import PastAttempt, RunRecord
+from leaselib._leases.records import PastAttempt, RunRecord
 from tests.support.harness import spec
 
 RUN = RunRecord(

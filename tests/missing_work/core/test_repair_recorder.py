@@ -2,9 +2,9 @@
 
 import pytest
 
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
-from leaselib._model.requests import UpdateJobMetadata
-from leaselib._model.rules import MAX_KEPT_FAILURES
+from leaselib._leases.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
+from leaselib._leases.requests import UpdateJobMetadata
+from leaselib._leases.rules import MAX_KEPT_FAILURES
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import fail_requests, locked, running_attempt, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec

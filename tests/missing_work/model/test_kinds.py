@@ -2,11 +2,11 @@
 
 import pytest
 
-from leaselib._model.entries import InstanceInfo
+from leaselib._leases.entries import InstanceInfo
+from leaselib._leases.views import Instance
 from leaselib._model.fleet import Fleet
 from leaselib._model.missing import kinds
 from leaselib._model.registry import StoredDefinition
-from leaselib._model.views import Instance
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, stored_job
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
+from leaselib._leases.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
+from leaselib._leases.records import CANCELLED_PREFIX, IMPORT_RUNNER
 from leaselib._model.missing import covering, edits, successes
-from leaselib._model.records import CANCELLED_PREFIX, IMPORT_RUNNER
 from tests.missing_work.model.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 from tests.support.job_states import NOW, M, job, lost, queued, run
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from leaselib._leases.records import CANCELLED_PREFIX
+from leaselib._leases.rules.jobs import with_changes
 from leaselib._model.missing import old_failures
-from leaselib._model.records import CANCELLED_PREFIX
-from leaselib._model.rules.jobs import with_changes
 from tests.missing_work.model.failed_runs import BETWEEN, EXTRA, failed, review
 from tests.support.job_states import MINUTELY, M, lost
 

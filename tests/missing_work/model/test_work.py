@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._model.metadata import MAX_SKIP_COUNT
+from leaselib._leases.metadata import MAX_SKIP_COUNT
 from leaselib._model.missing.work import MissingWork
 from tests.support.job_states import M, job, lost
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from leaselib._model.records import ClaimRequest, ClaimResponse
+from leaselib._leases.records import ClaimRequest, ClaimResponse
 from leaselib._util.clock import to_ms
 from tests.search.random_operations.explorer import GAP_MS, JOB, Walk
 from tests.search.random_operations.side_by_side import SideBySide

@@ -9,9 +9,9 @@ from collections import Counter
 from dataclasses import replace
 from typing import Any, Literal
 
-from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, JobState, RunRecord
-from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib._leases import rules
+from leaselib._leases.records import ClaimRequest, ClaimResponse, JobRecord, JobState, RunRecord
+from leaselib._leases.requests import FindJobs, FoundJobs, IndexedJob
 from tests.support.history.base import Entry
 
 

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal, get_args
 
-from leaselib._model.enums import IndexName
-from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Cancel, DeleteExpiredJob, FindJobs, Finish, Heartbeat, Purge, UpdateJobMetadata
-from leaselib._model.views import Run
+from leaselib._leases.enums import IndexName
+from leaselib._leases.records import ClaimRequest, ClaimResponse
+from leaselib._leases.requests import Cancel, DeleteExpiredJob, FindJobs, Finish, Heartbeat, Purge, UpdateJobMetadata
+from leaselib._leases.views import Run
 from leaselib._util.clock import from_ms, to_ms
 from tests.search.random_operations.reference import Reference
 from tests.support.store_registry import StoreUnderTest

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from leaselib._model.records import ClaimResponse
+from leaselib._leases.records import ClaimResponse
 from tests.search.random_operations.explorer import Walk
 
 QUICK_SEEDS = range(400)

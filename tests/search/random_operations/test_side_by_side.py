@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._model import rules
+from leaselib._leases import rules
 from leaselib._util.clock import to_ms
 from tests.search.random_operations.side_by_side import SideBySide
 

@@ -5,8 +5,8 @@ import math
 from random import Random
 
 from leaselib._core import AttemptState, InstanceState, Timing, WorkerCapacity
-from leaselib._model.entries import Progress
-from leaselib._model.records import ClaimResponse
+from leaselib._leases.entries import Progress
+from leaselib._leases.records import ClaimResponse
 from leaselib.errors import StoreError
 from tests.search.seeded_core.monitor import Monitor
 from tests.search.seeded_core.network import Transmission, choose_route

@@ -9,8 +9,8 @@ import secrets
 from dataclasses import replace
 from functools import partial
 
-from leaselib._model.records import ClaimResponse
-from leaselib._model.requests import (
+from leaselib._leases.records import ClaimResponse
+from leaselib._leases.requests import (
     Cancel,
     DeleteExpiredJob,
     FindJobs,

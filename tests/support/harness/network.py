@@ -4,8 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from leaselib._model import requests
-from leaselib._model.records import ClaimRequest
+from leaselib._leases import requests
+from leaselib._leases.records import ClaimRequest
 from leaselib.errors import StoreError
 
 REQUEST_KINDS = {

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import leaselib
-from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import Finish, Heartbeat, Release
+from leaselib._leases.records import ClaimRequest
+from leaselib._leases.requests import Finish, Heartbeat, Release
 from tests.support.cluster import Recorder, due_in, intercept_requests
 from tests.support.proxy import Proxy
 from tests.support.waiting import until

@@ -3,8 +3,8 @@
 import pytest
 
 from leaselib._core import InstanceState, Timing, WorkerCapacity
-from leaselib._model.metadata import RunRequest
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.metadata import RunRequest
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import (

@@ -5,7 +5,7 @@ import collections
 import pytest
 
 from leaselib import MemoryStore
-from leaselib._model.requests import ScanExpired
+from leaselib._leases.requests import ScanExpired
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     HEARTBEAT_MS,

@@ -5,8 +5,8 @@ import pytest
 from leaselib import Every
 from leaselib._core import shared_state
 from leaselib._core.stored_poll import due_scan
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.metadata import QUEUED_DEADLINE_MS, RunRequest
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import fail_requests, locked
 from tests.support.harness import START_MS, Delivery, Work, World, spec

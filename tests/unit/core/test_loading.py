@@ -6,7 +6,7 @@ from leaselib import At, Every, overview
 from leaselib._core import InstanceState, Timing, WorkerCapacity
 from leaselib._core.io import outbox
 from leaselib._core.jobs import loading
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up

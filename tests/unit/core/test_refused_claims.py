@@ -4,8 +4,8 @@ import dataclasses
 
 from leaselib import Cron, Every
 from leaselib._core.claims.slots import ZONE_MISMATCH
-from leaselib._model.records import ClaimResponse
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.records import ClaimResponse
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     LEASE_MS,

@@ -4,9 +4,9 @@ import pytest
 
 from leaselib._core import Timing
 from leaselib._core.jobs import request_poll
-from leaselib._model.entries import ActionRecord, EntryKind
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, RunRequest
-from leaselib._model.requests import PutEntry, UpdateJobMetadata
+from leaselib._leases.entries import ActionRecord, EntryKind
+from leaselib._leases.metadata import QUEUED_DEADLINE_MS, RunRequest
+from leaselib._leases.requests import PutEntry, UpdateJobMetadata
 from tests.support.core_scenarios import hourly, without_catch_up
 from tests.support.harness import Work, World
 

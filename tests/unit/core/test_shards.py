@@ -8,8 +8,8 @@ from leaselib import At
 from leaselib._core import InstanceState, WorkerCapacity
 from leaselib._core.attendance import DOWNTIME_MS
 from leaselib._core.shared_state import MAX_HUNG_HANDLERS, SLOW_BATCH_MS
-from leaselib._model.metadata import RunRequest
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.metadata import RunRequest
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, hourly, locked, started, without_catch_up

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from leaselib import At
-from leaselib._model.time_limits import SLOW_BATCH_FACTOR
+from leaselib._leases.time_limits import SLOW_BATCH_FACTOR
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (

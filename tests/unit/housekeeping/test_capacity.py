@@ -6,8 +6,8 @@ import pytest
 
 from leaselib import MemoryStore
 from leaselib._housekeeping.capacity import CapacityCheck
-from leaselib._model.entries import EntryKind
-from leaselib._model.requests import PutEntry
+from leaselib._leases.entries import EntryKind
+from leaselib._leases.requests import PutEntry
 from leaselib.stores._finding import Usage, warning
 from tests.support.job_records import Records
 

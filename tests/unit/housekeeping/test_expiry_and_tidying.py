@@ -8,7 +8,7 @@ from leaselib import At, Every, MemoryStore, Scheduler, overview
 from leaselib._housekeeping import expiry, scan
 from leaselib._housekeeping import tidying as housekeeping
 from leaselib._housekeeping.overdue import find_overdue
-from leaselib._model.metadata import QUEUED_DEADLINE_MS
+from leaselib._leases.metadata import QUEUED_DEADLINE_MS
 from leaselib._model.registry import deletion, registrations_of
 from leaselib._util.clock import to_ms
 from tests.support.fast_polling import override_timing

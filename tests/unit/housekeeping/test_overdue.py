@@ -12,7 +12,7 @@ from leaselib import (
     Scheduler,
 )
 from leaselib._housekeeping.overdue import find_overdue
-from leaselib._model.entries import EntryKind, RunKey
+from leaselib._leases.entries import EntryKind, RunKey
 from leaselib._util.clock import SystemClock, from_ms, to_ms
 from tests.support.fast_polling import override_timing
 from tests.support.harness import START_MS, World, spec

@@ -7,10 +7,10 @@ from leaselib._housekeeping import scan, tidying
 from leaselib._housekeeping.expiry import delete_expired_jobs
 from leaselib._housekeeping.overdue import MAX_SEPARATE_WAITING, find_blocked, find_overdue
 from leaselib._housekeeping.scan import Scan
-from leaselib._model.entries import EntryKind, RunKey
+from leaselib._leases.entries import EntryKind, RunKey
+from leaselib._leases.requests import GetJobStates, ListEntries, PutEntry, UpdateJobMetadata
 from leaselib._model.fleet import Fleet
 from leaselib._model.registry import StoredDefinition
-from leaselib._model.requests import GetJobStates, ListEntries, PutEntry, UpdateJobMetadata
 from leaselib._monitoring import overdue_queries
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, define
 from leaselib._util.clock import from_ms, to_ms

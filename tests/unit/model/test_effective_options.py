@@ -6,10 +6,10 @@ from datetime import datetime, timezone
 import pytest
 
 from leaselib import At, Every, Scheduler, overview
+from leaselib._leases.entries import EntryKind, InstanceInfo
+from leaselib._leases.requests import PutEntry
 from leaselib._model.effective_options import HandlerOptions, RecordedOptions, read_options
-from leaselib._model.entries import EntryKind, InstanceInfo
 from leaselib._model.fleet import Fleet
-from leaselib._model.requests import PutEntry
 from leaselib.testing import Simulation
 from tests.support.waiting import until
 

@@ -11,8 +11,8 @@ import pytest
 
 import leaselib
 from leaselib import ConfigurationError, Event
+from leaselib._leases.metadata import LOST_REASONS, MAX_SKIP_COUNT
 from leaselib._model.exception_text import capture_failure
-from leaselib._model.metadata import LOST_REASONS, MAX_SKIP_COUNT
 from leaselib._notifications.alerts import delivery as alert_delivery
 from leaselib._notifications.alerts.texts import Incident
 from leaselib._notifications.event_delivery import EventDelivery

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError
-from leaselib._model.requests import Cancel, GetJobStates, GetRun, Ping, Purge, UpdateJobMetadata
+from leaselib._leases.requests import Cancel, GetJobStates, GetRun, Ping, Purge, UpdateJobMetadata
 from leaselib._operations.bulk import BulkActions
 from leaselib._operations.creation_clock import MAX_AGE_MS, CreationClock
 from leaselib._operations.results import MAX_KEPT_ERRORS

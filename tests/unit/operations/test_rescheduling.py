@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler, StoreError, overview
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from leaselib.testing._clock import VirtualClock

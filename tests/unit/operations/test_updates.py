@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every, StoreError
-from leaselib._model.requests import Ping, UpdateJobMetadata
+from leaselib._leases.requests import Ping, UpdateJobMetadata
 from tests.support import stored_runs
 from tests.support.job_records import HOUR, START
 

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, StoreError, __version__
-from leaselib._model.requests import GetRun, UpdateJobMetadata
+from leaselib._leases.requests import GetRun, UpdateJobMetadata
 from leaselib._util.clock import SYSTEM, SystemClock, from_ms
 from tests.support import job_states
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started, thread_names

@@ -3,8 +3,8 @@
 import pytest
 
 from leaselib import MemoryStore, StoreError
-from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import Heartbeat, Ping
+from leaselib._leases.records import ClaimRequest, ClaimResponse
+from leaselib._leases.requests import Heartbeat, Ping
 from leaselib._util.clock import SYSTEM
 from tests.support.runtime import WAIT_S, BlockingStore, started, thread_names
 from tests.support.values import replace

@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from leaselib import MemoryStore, Scheduler
-from leaselib._model.records import JobState
+from leaselib._leases.records import JobState
 from leaselib._runtime.single_run import SingleRunEngine, load_job
 from tests.support.runtime import RARELY
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, Scheduler, UnknownJobError
-from leaselib._model.requests import Cancel
+from leaselib._leases.requests import Cancel
 from leaselib.testing import Simulation
 from tests.missing_work.reminder_site import JOB, Site, fail
 from tests.support.waiting import until

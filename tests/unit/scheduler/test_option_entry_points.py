@@ -10,7 +10,7 @@ import pytest
 
 from leaselib import Aborted, At, ConfigurationError, Every, Scheduler, StoredJob, StoreError, overview
 from leaselib._config.options import JobOptionsDict, StoredOptionsDict
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 from leaselib.testing._instance import NoJitter
 from tests.support.tiers import release_except

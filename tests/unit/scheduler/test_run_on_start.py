@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from leaselib import ConfigurationError, Every, RunContext, Scheduler
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 
 MIDNIGHT = datetime(2030, 1, 1, tzinfo=timezone.utc)

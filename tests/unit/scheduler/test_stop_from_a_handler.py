@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from leaselib import MemoryStore, Scheduler
-from leaselib._model.requests import Finish
+from leaselib._leases.requests import Finish
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
 from tests.support.waiting import until
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler, StoreError
-from leaselib._model.requests import DeleteExpiredJob, FindJobs
+from leaselib._leases.requests import DeleteExpiredJob, FindJobs
 from leaselib.stores._index import scan_jobs
 from leaselib.stores._memory import MemoryData, MemoryTable
 from leaselib.stores._table import execute_request

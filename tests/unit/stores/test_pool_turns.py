@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from leaselib import StoreError
-from leaselib._model.requests import GetRun, Ping, Purge
+from leaselib._leases.requests import GetRun, Ping, Purge
 from leaselib._util.patience import Patience
 from leaselib.stores import _pool
 from leaselib.stores._pool import ConnectionPool

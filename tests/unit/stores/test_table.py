@@ -1,7 +1,7 @@
 """The execution of requests on a table."""
 
 from leaselib import MemoryStore
-from leaselib._model.requests import Finish, UpdateJobMetadata
+from leaselib._leases.requests import Finish, UpdateJobMetadata
 from leaselib._util.clock import to_ms
 from tests.support.sql_stores import claim_request, metadata_of
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._model.records import PastAttempt, RunRecord
+from leaselib._leases.records import PastAttempt, RunRecord
 from leaselib.stores._validation import validate_metadata, validate_record
 
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from leaselib._model.time_limits import BRIEF_TIMEOUT_S
+from leaselib._leases.time_limits import BRIEF_TIMEOUT_S
 from leaselib._util import randomness
 from leaselib._util.batching import batched
 from leaselib.errors import StoreError

@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 
-from leaselib._model.rules import MAX_TIME_MS
+from leaselib._leases.rules import MAX_TIME_MS
 from leaselib._util.suggestions import suggest_command
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline

@@ -26,8 +26,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from leaselib._model.requests import FindJobs, FoundJobs, IndexedJob
-from leaselib._model.rules import MAX_TIME_MS
+from leaselib._leases.requests import FindJobs, FoundJobs, IndexedJob
+from leaselib._leases.rules import MAX_TIME_MS
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores._index import select_range

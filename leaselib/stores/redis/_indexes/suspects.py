@@ -23,7 +23,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from leaselib._model.enums import IndexName
+from leaselib._leases.enums import IndexName
 from leaselib.errors import StoreError
 from leaselib.stores.redis._codec import Operation
 from leaselib.stores.redis._executor import Result, ScriptExecutor

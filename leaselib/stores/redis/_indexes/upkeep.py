@@ -29,10 +29,10 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from leaselib._model import requests
-from leaselib._model.records import ClaimRequest, ClaimResponse
-from leaselib._model.requests import AnyRequest
-from leaselib._model.time_limits import BRIEF_TIMEOUT_S
+from leaselib._leases import requests
+from leaselib._leases.records import ClaimRequest, ClaimResponse
+from leaselib._leases.requests import AnyRequest
+from leaselib._leases.time_limits import BRIEF_TIMEOUT_S
 from leaselib._util import clock, randomness
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError

@@ -1,7 +1,7 @@
 -- Claim, step 1 of 3: read a snapshot of the job, from which claim_decide.lua decides.
 
 -- Name the values of a claim. They are sent as an array, which is faster to parse than an object.
--- `ClaimRequest` in leaselib._model.records documents the values, and `_claim_values` in _codec.py has the same order.
+-- `ClaimRequest` in leaselib._leases.records documents the values, and `_claim_values` in _codec.py has the same order.
 local function parse_claim(values)
   return {
     field = values[1],

@@ -1,4 +1,4 @@
--- Record the outcomes of runs and the due time in a job's metadata, as leaselib._model.rules.jobs does.
+-- Record the outcomes of runs and the due time in a job's metadata, as leaselib._leases.rules.jobs does.
 
 -- Return the slot that a run repeats, or nil if it is not a rerun.
 local function rerun_of(runs_key, field)

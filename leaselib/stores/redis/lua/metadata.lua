@@ -1,6 +1,6 @@
 -- A job's metadata, stored in its `notes` field. Unknown keys are preserved.
 --
--- `JobMetadata` in leaselib._model.metadata documents the keys. Those that are easy to misread in this script are:
+-- `JobMetadata` in leaselib._leases.metadata documents the keys. Those that are easy to misread in this script are:
 --   ran       [first, last] or [first, last, first, last]: ranges that contain every trimmed or purged slot
 --   skipped   [slot, reason, streak]: the most recently skipped slot
 --   local     [slot, "<local time> <zone>"]: the most recent slot that stands for a local time

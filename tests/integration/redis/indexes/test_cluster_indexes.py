@@ -7,7 +7,7 @@ from contextlib import contextmanager
 import pytest
 
 from leaselib import At, StoreError
-from leaselib._model import requests
+from leaselib._leases import requests
 from leaselib.stores.redis._executor import ScriptExecutor
 from leaselib.stores.redis._indexes import checker, suspects, upkeep
 from leaselib.stores.redis._indexes import reader as reader_module

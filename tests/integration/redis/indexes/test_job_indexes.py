@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from leaselib._model import requests
-from leaselib._model.records import ClaimRequest
+from leaselib._leases import requests
+from leaselib._leases.records import ClaimRequest
 from leaselib._util.clock import to_ms
 from tests.support.claims import due
 from tests.support.redis_data import assert_permanent, create_user, find, put_due_job, runs_key, update

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from leaselib import StoreError
-from leaselib._model import requests
+from leaselib._leases import requests
 from leaselib.cli import _interaction, main
 from leaselib.stores.redis._errors import ACL_RULES, REINDEX_ACL_RULES
 from leaselib.stores.redis._indexes import reindex

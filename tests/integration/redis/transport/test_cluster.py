@@ -9,8 +9,8 @@ import pytest
 import redis
 
 from leaselib import At, StoreError
-from leaselib._model import requests
-from leaselib._model.records import epoch_ms
+from leaselib._leases import requests
+from leaselib._leases.records import epoch_ms
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis._indexes import upkeep
 from leaselib.stores.redis._transport import router

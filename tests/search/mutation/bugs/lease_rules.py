@@ -33,14 +33,14 @@ edit(
 )
 edit(
     "heartbeat_adds_to_the_old_lease_end",
-    "_model.rules.runs:heartbeat",
+    "_leases.rules.runs:heartbeat",
     "now_ms + lease_ms",
     "run.lease_end_ms + lease_ms",
     LeaseRules(),
 )
 edit(
     "release_keeps_the_lease_end",
-    "_model.rules.runs:release",
+    "_leases.rules.runs:release",
     "lease_end_ms=now_ms, ",
     "",
     LeaseRules(),
@@ -54,21 +54,21 @@ edit(
 )
 edit(
     "old_run_is_retried_after_a_newer_one",
-    "_model.rules.claims:decide_existing_run",
+    "_leases.rules.claims:decide_existing_run",
     "if newer_run_started(snapshot, run.slot_ms, now_ms):",
     "if False:",
     LeaseRules(),
 )
 edit(
     "takeover_ignores_another_live_run",
-    "_model.rules.claims:decide_existing_run",
+    "_leases.rules.claims:decide_existing_run",
     'if request.overlap == "skip" and',
     "if False and",
     LeaseRules(),
 )
 edit(
     "resent_claim_renews_a_released_lease",
-    "_model.rules.claims:decide_existing_run",
+    "_leases.rules.claims:decide_existing_run",
     "if run.released:",
     "if False:",
     LeaseRules(),
@@ -89,7 +89,7 @@ edit(
 )
 edit(
     "new_run_supersedes_newer_runs",
-    "_model.rules.claims:supersedes",
+    "_leases.rules.claims:supersedes",
     "other.slot_ms < started.slot_ms",
     "other.slot_ms > started.slot_ms",
     LeaseRules(),
@@ -117,14 +117,14 @@ edit(
 )
 edit(
     "catch_up_claim_is_never_late",
-    "_model.rules.claims:decide_new_run",
+    "_leases.rules.claims:decide_new_run",
     "+ LATE_TOLERANCE_MS:",
     '+ LATE_TOLERANCE_MS and request.reason != "catch-up":',
     LeaseRules(),
 )
 edit(
     "overlap_ignores_the_last_second_of_a_lease",
-    "_model.rules.claims:find_live_run",
+    "_leases.rules.claims:find_live_run",
     "run.live(now_ms)",
     "run.live(horizon_ms(now_ms))",
     LeaseRules(),

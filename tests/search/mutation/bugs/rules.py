@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from leaselib._model import rules
-from leaselib._model.records import RunRecord
-from leaselib._model.rules import claims, jobs, limits, runs
+from leaselib._leases import rules
+from leaselib._leases.records import RunRecord
+from leaselib._leases.rules import claims, jobs, limits, runs
 from tests.search.mutation.detectors import SeededCore, Walks
 from tests.search.mutation.plans import has_cancelled_long_runs, has_fault, has_local_times, has_restarts
 from tests.search.mutation.table import bug, edit, wrapper
@@ -362,12 +362,12 @@ def job_expires_before_its_late_claims(patch: pytest.MonkeyPatch) -> None:
     _wrap(patch, "has_expired", has_expired)
 
 
-@wrapper("_model.rules.claims:find_live_run", SeededCore("S1"))
+@wrapper("_leases.rules.claims:find_live_run", SeededCore("S1"))
 def overlap_is_not_checked(original, *args):
     return None
 
 
-@wrapper("_model.rules:decide_claim", SeededCore("L1"))
+@wrapper("_leases.rules:decide_claim", SeededCore("L1"))
 def live_run_is_reported_as_finished(original, *args):
     decision = original(*args)
     if decision.response.outcome != "running":
@@ -375,74 +375,74 @@ def live_run_is_reported_as_finished(original, *args):
     return decision._replace(response=replace(decision.response, outcome="finished"))
 
 
-@wrapper("_model.rules.claims:repeats_local_time", SeededCore("S30", has_local_times))
+@wrapper("_leases.rules.claims:repeats_local_time", SeededCore("S30", has_local_times))
 def local_time_is_not_checked(original, *args):
     return False
 
 
-@wrapper("_model.rules.claims:repeats_local_time", SeededCore("L1", seeds=[1_447]))
+@wrapper("_leases.rules.claims:repeats_local_time", SeededCore("L1", seeds=[1_447]))
 def new_local_time_counts_as_repeated(original, job, *args):
     return "local" in job.metadata
 
 
-@wrapper("_model.rules.claims:record_skip", SeededCore("S31", has_restarts))
+@wrapper("_leases.rules.claims:record_skip", SeededCore("S31", has_restarts))
 def refused_slots_are_forgotten(original, job, *args, **kwargs):
     return job
 
 
-@wrapper("_model.rules.claims:may_have_run", SeededCore("L16", has_fault("store-step")))
+@wrapper("_leases.rules.claims:may_have_run", SeededCore("L16", has_fault("store-step")))
 def future_trim_watermark_blocks_the_job(original, job, slot_ms, now_ms):
     return job.floor_ms is not None and slot_ms <= job.floor_ms
 
 
-@wrapper("_model.rules.runs:end_run", SeededCore("S27"))
+@wrapper("_leases.rules.runs:end_run", SeededCore("S27"))
 def end_time_is_not_stored(original, *args, **kwargs):
     return original(*args, **kwargs)._replace(ended_ms=None)
 
 
-@wrapper("_model.rules.claims:blocked_by_operator", SeededCore("S32", has_fault("pause")))
+@wrapper("_leases.rules.claims:blocked_by_operator", SeededCore("S32", has_fault("pause")))
 def pause_is_ignored(original, *args):
     outcome = original(*args)
     return None if outcome == "paused" else outcome
 
 
-@wrapper("_model.rules.claims:blocked_by_operator", SeededCore("S33", has_fault("reschedule")))
+@wrapper("_leases.rules.claims:blocked_by_operator", SeededCore("S33", has_fault("reschedule")))
 def schedule_override_is_ignored(original, *args):
     outcome = original(*args)
     return None if outcome == "rescheduled" else outcome
 
 
-@wrapper("_model.rules.claims:blocked_by_operator", SeededCore("L1", has_fault("pause")))
+@wrapper("_leases.rules.claims:blocked_by_operator", SeededCore("L1", has_fault("pause")))
 def pause_never_ends(original, job, *args):
     return "paused" if "paused" in job.metadata else original(job, *args)
 
 
-@wrapper("_model.rules.claims:decide_existing_run", SeededCore("S34", has_cancelled_long_runs))
+@wrapper("_leases.rules.claims:decide_existing_run", SeededCore("S34", has_cancelled_long_runs))
 def cancelled_run_is_taken_over(original, snapshot, run, *args):
     return original(snapshot, run._replace(error=None), *args)
 
 
 for function in ("runs:heartbeat", "runs:release", "claims:decide_existing_run"):
     name = f"{function.partition(':')[2]}_hides_a_lapse"
-    edit(name, f"_model.rules.{function}", "note_lapse(run, now_ms)", "run", Walks("S27"))
-edit("live_lease_counts_as_lapsed", "_model.rules.runs:note_lapse", "run.live(now_ms)", "False", Walks("S27"))
-edit("every_lapse_is_kept", "_model.rules.runs:note_lapse", "run.has_lapsed", "False", Walks("S27"))
+    edit(name, f"_leases.rules.{function}", "note_lapse(run, now_ms)", "run", Walks("S27"))
+edit("live_lease_counts_as_lapsed", "_leases.rules.runs:note_lapse", "run.live(now_ms)", "False", Walks("S27"))
+edit("every_lapse_is_kept", "_leases.rules.runs:note_lapse", "run.has_lapsed", "False", Walks("S27"))
 edit(
     "closed_lease_covers_its_lapse",
-    "_model.rules.runs:note_lapse",
+    "_leases.rules.runs:note_lapse",
     "extended_past(run)",
     "extended_past(run._replace(lease_end_ms=now_ms))",
     Walks("S27"),
 )
 edit(
     "takeover_lists_a_lease_twice",
-    "_model.rules.claims:start_attempt",
+    "_leases.rules.claims:start_attempt",
     "extended_past(run)",
     "extended_past(note_lapse(run, now_ms))",
     Walks("S27"),
 )
 
 
-@wrapper("_model.rules.claims:lapsed_times", Walks("S38", walks=2_000))
+@wrapper("_leases.rules.claims:lapsed_times", Walks("S38", walks=2_000))
 def refusal_settles_a_slot_of_a_lapse(original, *args):
     return range(0)

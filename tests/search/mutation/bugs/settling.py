@@ -1,6 +1,6 @@
 """Deliberate bugs in the account of the slots that did not run."""
 
-from leaselib._model.rules import update_metadata
+from leaselib._leases.rules import update_metadata
 from tests.search.mutation.detectors import Workday
 from tests.search.mutation.table import bug, edit, wrapper
 
@@ -126,7 +126,7 @@ def later_success_closes_a_failed_slot(original, state, runs, done_ms, *, extra_
     return original(state, runs, done_ms | earlier_ms, extra_runs_before_ms=extra_runs_before_ms)
 
 
-@wrapper("_model.rules.runs:note_lapse", Workday("S42", first=2_002))
+@wrapper("_leases.rules.runs:note_lapse", Workday("S42", first=2_002))
 def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
     return run
 
@@ -171,7 +171,7 @@ edit(
 )
 
 
-@wrapper("_model.rules.claims:record_due", Workday("S40", first=2_000))
+@wrapper("_leases.rules.claims:record_due", Workday("S40", first=2_000))
 def started_slot_is_also_listed(original, job, request, now_ms):
     job = original(job, request, now_ms)
     return update_metadata(job, {"lost": job.metadata.get("lost") or [[request.slot_ms, request.slot_ms, "late", 1]]})

@@ -5,8 +5,8 @@ import threading
 import pytest
 
 from leaselib import MemoryStore, StoreError
-from leaselib._model.entries import EntryKind
-from leaselib._model.requests import ListEntries
+from leaselib._leases.entries import EntryKind
+from leaselib._leases.requests import ListEntries
 from leaselib._notifications.alerts import budget, watchdog
 from leaselib._notifications.alerts.texts import Incident
 from leaselib.events import Event

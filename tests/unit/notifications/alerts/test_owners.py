@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler
-from leaselib._model.entries import EntryKind
-from leaselib._model.requests import PutEntry
+from leaselib._leases.entries import EntryKind
+from leaselib._leases.requests import PutEntry
 from leaselib._notifications.alerts import findings, limits
 from leaselib._notifications.alerts import policy as alerts
 from leaselib._notifications.alerts.ledger import Alert, Ledger

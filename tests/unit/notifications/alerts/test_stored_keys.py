@@ -12,10 +12,10 @@ from typing import NamedTuple, get_args
 import pytest
 
 from leaselib import Event
-from leaselib._model.entries import EntryKind
-from leaselib._model.enums import StoreErrorReason
+from leaselib._leases.entries import EntryKind
+from leaselib._leases.enums import StoreErrorReason
+from leaselib._leases.metadata import LOST_REASONS
 from leaselib._model.exception_text import capture_failure
-from leaselib._model.metadata import LOST_REASONS
 from leaselib._notifications.alerts import policy
 from leaselib._notifications.alerts.limits import MAX_TOPICS
 from leaselib._notifications.alerts.texts import Incident

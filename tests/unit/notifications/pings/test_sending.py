@@ -20,9 +20,9 @@ import pytest
 from leaselib import At, Every, MemoryStore, Scheduler
 from leaselib._config.options import job_options
 from leaselib._config.ping_urls import PingURLs, ping_urls
-from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import ListEntries
-from leaselib._model.run_input import RunInput
+from leaselib._leases.records import ClaimRequest
+from leaselib._leases.requests import ListEntries
+from leaselib._leases.run_input import RunInput
 from leaselib._notifications.pings.request import RateLimitError, TransientPingError, send_ping
 from leaselib._notifications.pings.sending import Pings, _retry_delay_s, ends_without_runner
 from leaselib._runtime.settings import RuntimeSettings

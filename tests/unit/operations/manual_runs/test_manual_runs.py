@@ -8,8 +8,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoreError
-from leaselib._model.metadata import run_requests_of
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.metadata import run_requests_of
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.manual_runs.refusals import MAX_PENDING_REQUESTS
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation

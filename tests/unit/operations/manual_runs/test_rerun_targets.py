@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._model.entries import Entry
+from leaselib._leases.entries import Entry
+from leaselib._leases.metadata import Pause
 from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.metadata import Pause
 from leaselib._operations.manual_runs.rerun_targets import find_success, is_past_slot
 from leaselib._util.clock import from_ms, to_ms
 from tests.support import stored_runs

@@ -10,9 +10,9 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib import ConfigurationError, Every
-from leaselib._model.metadata import LastSkip, LaterTry, MissingRange, Pause, ScheduleOverride
+from leaselib._leases.metadata import LastSkip, LaterTry, MissingRange, Pause, ScheduleOverride
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._model.registry import StoredDefinition
-from leaselib._model.requests import UpdateJobMetadata
 from leaselib._operations.action import MAX_REASON_LENGTH, clean_reason
 from leaselib._operations.transfer import reading
 from leaselib._operations.transfer.codec import decode_line, encode_line

@@ -6,9 +6,9 @@ from contextlib import nullcontext
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, StoreError, overview
-from leaselib._model.metadata import QUEUED_DEADLINE_MS, Pause
-from leaselib._model.records import ClaimRequest
-from leaselib._model.requests import GetJobStates, GetRun, ListRuns, PutEntry
+from leaselib._leases.metadata import QUEUED_DEADLINE_MS, Pause
+from leaselib._leases.records import ClaimRequest
+from leaselib._leases.requests import GetJobStates, GetRun, ListRuns, PutEntry
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from leaselib._operations.transfer import exporting, importing

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import PostgresStore, StoreError
-from leaselib._model.store_errors import RejectionError
+from leaselib._leases.store_errors import RejectionError
 from leaselib.stores.postgres import _connector
 from leaselib.stores.postgres._errors import connect_error
 

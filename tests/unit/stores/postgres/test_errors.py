@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._model.store_errors import RejectionError
+from leaselib._leases.store_errors import RejectionError
 from leaselib.stores.postgres._errors import connect_error, server_error, store_error
 
 TRANSIENT = "08000 08006 08P01 40001 40P01 40003 25006 25P03 25P04 53100 53200 53300 55P03 57014 57P01 57P03 58030"

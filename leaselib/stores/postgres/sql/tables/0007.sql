@@ -1,7 +1,7 @@
 -- The table changes of versions 2 to 7, some of which may already be present. The catalog is checked first, because
 -- IF NOT EXISTS would lock the table even when there is nothing to do.
 
--- `jobs.notes` holds the job's metadata, a JSON object. leaselib/_model/metadata.py describes most of its current keys.
+-- `jobs.notes` holds the job's metadata, a JSON object. leaselib/_leases/metadata.py describes most of its current keys.
 -- Version 7 has these, each of them optional:
 --   keep      the largest lateness that a claim of the job may have, in milliseconds
 --   ran       [first_ms, last_ms, ...]: one or two ranges that contain every trimmed or purged slot

@@ -2,8 +2,8 @@
 
 import pytest
 
-from leaselib._model.records import truncate_error
-from leaselib._model.rules import runs
+from leaselib._leases.records import truncate_error
+from leaselib._leases.rules import runs
 from tests.support.job_states import NOW, M, run
 
 RUNNING = run(M, "running", checkpoint="7")

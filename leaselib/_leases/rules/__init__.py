@@ -28,9 +28,9 @@ and SQL implementations with it, request by request. Comments refer to the rules
    `pytest --slow tests/search/random_operations tests/lease_rules tests/contract tests/compat`.
 """
 
-from leaselib._model.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim
-from leaselib._model.rules.indexes import due_index_times, index_times, run_index_times
-from leaselib._model.rules.jobs import (
+from leaselib._leases.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim
+from leaselib._leases.rules.indexes import due_index_times, index_times, run_index_times
+from leaselib._leases.rules.jobs import (
     failures_to_read,
     forgettable,
     has_expected_values,
@@ -43,7 +43,7 @@ from leaselib._model.rules.jobs import (
     trim_limit,
     update_metadata,
 )
-from leaselib._model.rules.limits import (
+from leaselib._leases.rules.limits import (
     EARLY_MS,
     LATE_TOLERANCE_MS,
     MAX_KEPT_FAILURES,
@@ -57,7 +57,7 @@ from leaselib._model.rules.limits import (
     TRIM_MARGIN_MS,
     horizon_ms,
 )
-from leaselib._model.rules.runs import (
+from leaselib._leases.rules.runs import (
     cancel,
     finish,
     first_start_ms,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from leaselib._model.decoding import skip_invalid
-from leaselib._model.views import LogEntry
+from leaselib._leases.decoding import skip_invalid
+from leaselib._leases.views import LogEntry
 from leaselib._util.clock import from_ms
 from leaselib._util.masking import SEARCHED_LENGTH, mask_end, mask_secrets, mask_start
 

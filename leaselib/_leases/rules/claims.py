@@ -19,10 +19,10 @@ from __future__ import annotations
 
 from typing import NamedTuple, get_args
 
-from leaselib._model.enums import Outcome, SkipReason, StartedOutcome
-from leaselib._model.metadata import last_local_time_of, pause_of, run_requests_of, schedule_override_of
-from leaselib._model.records import ClaimRequest, ClaimResponse, JobRecord, RunRecord, first_attempt
-from leaselib._model.rules.jobs import (
+from leaselib._leases.enums import Outcome, SkipReason, StartedOutcome
+from leaselib._leases.metadata import last_local_time_of, pause_of, run_requests_of, schedule_override_of
+from leaselib._leases.records import ClaimRequest, ClaimResponse, JobRecord, RunRecord, first_attempt
+from leaselib._leases.rules.jobs import (
     current_skip,
     kept_failures,
     may_have_run,
@@ -33,8 +33,8 @@ from leaselib._model.rules.jobs import (
     record_trimmed,
     trimmed_ranges,
 )
-from leaselib._model.rules.limits import LATE_TOLERANCE_MS, MAX_RUNNING, horizon_ms
-from leaselib._model.rules.runs import close_dead_run, extended_past, has_attempts_left, lapsed_times, note_lapse
+from leaselib._leases.rules.limits import LATE_TOLERANCE_MS, MAX_RUNNING, horizon_ms
+from leaselib._leases.rules.runs import close_dead_run, extended_past, has_attempts_left, lapsed_times, note_lapse
 
 _SKIP_REASONS = frozenset(get_args(SkipReason))
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from leaselib._model.decoding import skip_invalid
-from leaselib._model.metadata import (
+from leaselib._leases.decoding import skip_invalid
+from leaselib._leases.metadata import (
     JobMetadata,
     LastSkip,
     LaterTry,

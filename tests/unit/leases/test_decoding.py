@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from leaselib._model.decoding import skip_invalid
-from leaselib._model.entries import ActionRecord, Progress, RunKey
-from leaselib._model.records import JobState
+from leaselib._leases.decoding import skip_invalid
+from leaselib._leases.entries import ActionRecord, Progress, RunKey
+from leaselib._leases.records import JobState
 from leaselib.stores._validation import validate_metadata
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=3)

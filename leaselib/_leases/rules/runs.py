@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from leaselib._model.enums import FinishStatus, Status
-from leaselib._model.records import PastAttempt, RunRecord, truncate_error
-from leaselib._model.rules.limits import MAX_PAST_ATTEMPTS, horizon_ms
+from leaselib._leases.enums import FinishStatus, Status
+from leaselib._leases.records import PastAttempt, RunRecord, truncate_error
+from leaselib._leases.rules.limits import MAX_PAST_ATTEMPTS, horizon_ms
 
 
 class RunUpdate(NamedTuple):

@@ -16,8 +16,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from leaselib._model.enums import Outcome
-from leaselib._model.metadata import (
+from leaselib._leases.enums import Outcome
+from leaselib._leases.metadata import (
     LastSkip,
     MetadataChanges,
     last_local_time_of,
@@ -27,8 +27,8 @@ from leaselib._model.metadata import (
     run_requests_of,
     schedule_override_of,
 )
-from leaselib._model.records import ClaimRequest, JobRecord, JobState, RunRecord
-from leaselib._model.rules.limits import (
+from leaselib._leases.records import ClaimRequest, JobRecord, JobState, RunRecord
+from leaselib._leases.rules.limits import (
     LATE_TOLERANCE_MS,
     MAX_KEPT_FAILURES,
     MIN_GAP_MS,
@@ -37,7 +37,7 @@ from leaselib._model.rules.limits import (
     TRIM_MARGIN_MS,
     horizon_ms,
 )
-from leaselib._model.run_input import RERUN_INPUT_PREFIX
+from leaselib._leases.run_input import RERUN_INPUT_PREFIX
 
 _MAX_RANGES = 2
 

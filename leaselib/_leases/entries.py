@@ -16,7 +16,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from leaselib._model.decoding import finite, optional, required, skip_invalid
+from leaselib._leases.decoding import finite, optional, required, skip_invalid
 
 PRESENCE_INTERVAL_MS = 30_000
 """How often an instance reports that it is alive, unless it polls less often."""

@@ -6,13 +6,13 @@ import math
 import pytest
 
 from leaselib import ConfigurationError, StoreError
-from leaselib._model import checkpoints
+from leaselib._leases import checkpoints
+from leaselib._leases.decoding import DECODE_ERRORS
+from leaselib._leases.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH, LogLine
+from leaselib._leases.entries import ActionRecord, Progress
+from leaselib._leases.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_count
+from leaselib._leases.records import ClaimResponse, Pong
 from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments
-from leaselib._model.decoding import DECODE_ERRORS
-from leaselib._model.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH, LogLine
-from leaselib._model.entries import ActionRecord, Progress
-from leaselib._model.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_count
-from leaselib._model.records import ClaimResponse, Pong
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, M, job
 

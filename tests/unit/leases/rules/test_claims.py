@@ -2,11 +2,11 @@
 
 import pytest
 
-from leaselib._model import rules
-from leaselib._model.records import ClaimRequest, JobRecord, first_attempt
-from leaselib._model.rules.indexes import due_index_times, index_times, run_index_times
-from leaselib._model.rules.jobs import kept_failures, record_due
-from leaselib._model.rules.runs import note_lapse
+from leaselib._leases import rules
+from leaselib._leases.records import ClaimRequest, JobRecord, first_attempt
+from leaselib._leases.rules.indexes import due_index_times, index_times, run_index_times
+from leaselib._leases.rules.jobs import kept_failures, record_due
+from leaselib._leases.rules.runs import note_lapse
 
 NOW_MS = 1_700_000_000_000
 HORIZON_MS = NOW_MS + rules.EARLY_MS

@@ -7,13 +7,13 @@ from typing import get_type_hints
 
 import pytest
 
-from leaselib._model.metadata import JobMetadata, MetadataChanges
+from leaselib._leases.metadata import JobMetadata, MetadataChanges
 from tests.support.programs import PROJECT_ROOT
 
 PROGRAM = """
 from leaselib._model.fleet import Fleet
-from leaselib._model.metadata import MetadataChanges, removal
-from leaselib._model.requests import UpdateJobMetadata
+from leaselib._leases.metadata import MetadataChanges, removal
+from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.updates import Change
 
 changes: MetadataChanges = {"failures": [1], "due": None}

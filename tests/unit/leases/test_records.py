@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._model.checkpoints import encode_payload, encode_result
-from leaselib._model.records import (
+from leaselib._leases.checkpoints import encode_payload, encode_result
+from leaselib._leases.records import (
     MAX_ERROR_BYTES,
     ClaimResponse,
     JobRecord,

@@ -7,7 +7,7 @@ Times are aware UTC datetimes. The field names are also the keys of the command 
 The CLI and the dashboard display the same view objects that the Python API returns. To show a new fact about each
 instance, follow `busy_workers` through these files:
 
-1. If the store does not have the value yet, add it to `InstanceInfo` in `_model/entries.py`, with its `encode` and
+1. If the store does not have the value yet, add it to `InstanceInfo` in `_leases/entries.py`, with its `encode` and
    `decode` methods, and set it in `_core/shared_state.py`. Make it optional, because older instances do not write it.
 2. Add a property with a docstring to `Instance` here.
 3. Add it to `COLUMNS` and `_row` in `cli/_commands/instances.py` and `dashboard/_views/instances.py`. Formatting that
@@ -26,8 +26,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from leaselib._model.entries import InstanceInfo
-from leaselib._model.enums import Reason, Status
+from leaselib._leases.entries import InstanceInfo
+from leaselib._leases.enums import Reason, Status
 
 
 @dataclass(frozen=True, slots=True)
