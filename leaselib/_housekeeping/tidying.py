@@ -21,10 +21,10 @@ from leaselib._leases.metadata import MetadataChanges, removal, request_change
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import PutEntry
 from leaselib._leases.views import Instance
+from leaselib._missing.unsettled import first_unsettled_ms
 from leaselib._model.fleet import Fleet, is_registering, registrants_of
 from leaselib._model.registry import REGISTRATION_KEY_PREFIX, hiding, newest_registration, registrations_of
 from leaselib._model.run_requests import after_caller_left
-from leaselib._model.unsettled import first_unsettled_ms
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, DefinedJob
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms

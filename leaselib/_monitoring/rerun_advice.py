@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Literal
 
-from leaselib._model.missing import kinds
+from leaselib._missing import kinds
 from leaselib._model.slots import has_slot_after, read_schedule
 from leaselib._monitoring import conditions
 from leaselib._monitoring.definitions import DefinedJob

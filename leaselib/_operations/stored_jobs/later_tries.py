@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from leaselib._leases.metadata import MetadataChanges
 from leaselib._leases.records import JobState
 from leaselib._leases.views import Run
+from leaselib._missing import edits
+from leaselib._missing.kinds import is_one_off
 from leaselib._model import later_tries
-from leaselib._model.missing import edits
-from leaselib._model.missing.kinds import is_one_off
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.put_planning import new_version
 from leaselib._operations.updates import Change, update_jobs

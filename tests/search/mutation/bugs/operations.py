@@ -74,7 +74,7 @@ edit(
 )
 edit(
     "recorder_does_not_expect_the_list_of_lost_slots",
-    "_model.settling:_settle",
+    "_missing.settling:_settle",
     "*_GUARDED_KEYS",
     '*set(_GUARDED_KEYS) - {"lost_at"}',
     FailingTest(f"{RACE}[worker]"),

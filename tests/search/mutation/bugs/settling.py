@@ -12,27 +12,27 @@ def slots_are_given_up_silently(original, *args):
     return ()
 
 
-@wrapper("_model.missing.ranges:add", Workday("S40", first=10))
+@wrapper("_missing.ranges:add", Workday("S40", first=10))
 def lost_slots_are_reported_but_not_stored(original, *args):
     return {}, []
 
 
 @bug(Workday("S43", first=36))
 def short_list_is_filled_with_adjacent_losses(patch):
-    patch.setattr("leaselib._model.missing.ranges._continues", lambda *args: False)
-    patch.setattr("leaselib._model.missing.ranges.MAX_MISSING_RANGES", 20)
+    patch.setattr("leaselib._missing.ranges._continues", lambda *args: False)
+    patch.setattr("leaselib._missing.ranges.MAX_MISSING_RANGES", 20)
 
 
 edit(
     "pause_does_not_settle_first",
-    "_model.settling:settle_before_pause",
+    "_missing.settling:settle_before_pause",
     "return _settle_waiting(",
     "return None and _settle_waiting(",
     Workday("S42", first=2),
 )
 edit(
     "schedule_change_does_not_settle_first",
-    "_model.settling:settle_before_new_schedule",
+    "_missing.settling:settle_before_new_schedule",
     "if facts.due_ms is None or",
     "if True or facts.due_ms is None or",
     Workday("S42", first=10),
@@ -40,7 +40,7 @@ edit(
 )
 edit(
     "schedule_change_ignores_the_end_of_a_handlers_pause",
-    "_model.settling:_waiting_slots",
+    "_missing.settling:_waiting_slots",
     "paused_periods(state.facts, inherited.pause,",
     "paused_periods(state.facts, inherited.pause and inherited.pause._replace(until_ms=None),",
     Workday("L22", first=49),
@@ -57,24 +57,24 @@ edit(
 
 edit(
     "failed_rerun_repairs_its_slot",
-    "_model.missing.known_runs:KnownRuns.__init__",
+    "_missing.known_runs:KnownRuns.__init__",
     'run.status == "success"',
     'run.status != "running"',
     Workday("S43", first=12),
 )
 
 
-@wrapper("_model.missing.successes:ended_reruns", Workday("L22", first=12))
+@wrapper("_missing.successes:ended_reruns", Workday("L22", first=12))
 def repaired_slot_stays_listed(original, state):
     return []
 
 
-@wrapper("_model.missing.edits:dismiss", Workday("S43", first=14))
+@wrapper("_missing.edits:dismiss", Workday("S43", first=14))
 def dismissal_of_one_slot_takes_all(original, state, review, target, now_ms):
     return original(state, review, "lost", now_ms)
 
 
-@wrapper("_model.missing.old_failures:need_moving", Workday("S45", first=3_009))
+@wrapper("_missing.old_failures:need_moving", Workday("S45", first=3_009))
 def failures_leave_the_list_with_their_runs(original, *args):
     return False
 
@@ -86,7 +86,7 @@ def retention_deletes_missing_work(original, *args):
 
 edit(
     "warning_does_not_name_the_dropped_slots",
-    "_model.missing.texts:describe_dropped",
+    "_missing.texts:describe_dropped",
     "{describe(dropped)}",
     "some",
     Workday("S45", first=3_019),
@@ -96,12 +96,12 @@ edit(
 # Displaced slots
 
 
-@wrapper("_model.missing.displaced:displaced_slots", Workday("S45", first=3_004))
+@wrapper("_missing.displaced:displaced_slots", Workday("S45", first=3_004))
 def displaced_slot_is_only_skipped(original, *args):
     return set()
 
 
-@wrapper("_model.missing.displaced:displaced_slots", Workday("S47", first=3_003))
+@wrapper("_missing.displaced:displaced_slots", Workday("S47", first=3_003))
 def every_slot_during_a_rerun_is_lost(original, facts, schedule, run):
     first_slots_ms = original(facts, schedule, run)
     return first_slots_ms | {schedule.next_ms(slot_ms) for slot_ms in first_slots_ms} - {None}
@@ -110,17 +110,17 @@ def every_slot_during_a_rerun_is_lost(original, facts, schedule, run):
 # Repairs
 
 
-@wrapper("_model.missing.closing:close_failures", Workday("S44", first=2_024))
+@wrapper("_missing.closing:close_failures", Workday("S44", first=2_024))
 def repaired_failure_still_needs_a_rerun(original, *args, **kwargs):
     return {}
 
 
-@wrapper("_model.missing.review:Review.open_slots", Workday("L23", first=2_001))
+@wrapper("_missing.review:Review.open_slots", Workday("L23", first=2_001))
 def only_the_last_failure_needs_a_rerun(original, *args):
     return original(*args)[-1:]
 
 
-@wrapper("_model.missing.closing:close_failures", Workday("L23", first=2_001))
+@wrapper("_missing.closing:close_failures", Workday("L23", first=2_001))
 def later_success_closes_a_failed_slot(original, state, runs, done_ms, *, extra_runs_before_ms):
     earlier_ms = {run.slot_ms for run in runs.values() if run.slot_ms < extra_runs_before_ms and not run.was_requested}
     return original(state, runs, done_ms | earlier_ms, extra_runs_before_ms=extra_runs_before_ms)
@@ -131,7 +131,7 @@ def slots_of_a_lapse_count_as_overlaps(original, run, now_ms):
     return run
 
 
-@wrapper("_model.missing.successes:record_late_success", Workday("S44", first=3_002))
+@wrapper("_missing.successes:record_late_success", Workday("S44", first=3_002))
 def late_success_is_ignored(original, *args, **kwargs):
     return {}
 
@@ -145,7 +145,7 @@ edit(
 )
 
 
-@wrapper("_model.missing.review:Review.cancelled_slots", Workday("S46", first=3_010))
+@wrapper("_missing.review:Review.cancelled_slots", Workday("S46", first=3_010))
 def bulk_repair_reruns_cancelled_runs(original, review):
     return set()
 
@@ -194,6 +194,6 @@ edit(
 )
 
 
-@wrapper("_model.missing.displaced:_displaces_since_ms", Workday("S45", first=4_005))
+@wrapper("_missing.displaced:_displaces_since_ms", Workday("S45", first=4_005))
 def continued_run_displaces_no_slot(original, facts, schedule, run):
     return original(facts, schedule, run) if run.was_requested else None

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from leaselib._leases.job_facts import JobFacts
 from leaselib._leases.records import JobState, RunRecord
-from leaselib._model.missing import displaced
-from leaselib._model.missing.backlog import backlog_times
+from leaselib._missing import displaced
+from leaselib._missing.backlog import backlog_times
 from leaselib.schedules import Schedule
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from leaselib import Every
 from leaselib._leases.records import IMPORT_RUNNER, PastAttempt
-from leaselib._model.missing import backlog, displaced
-from leaselib._model.settling import Skipped, settle_lost_overlap
+from leaselib._missing import backlog, displaced
+from leaselib._missing.settling import Skipped, settle_lost_overlap
 from leaselib._util.clock import from_ms
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run
 

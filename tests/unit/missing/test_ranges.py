@@ -7,10 +7,10 @@ from hypothesis import strategies as st
 from leaselib import Every
 from leaselib._leases.metadata import MAX_MISSING_RANGES, MissingRange
 from leaselib._leases.records import JobState
-from leaselib._model.missing.covering import cover_all_before
-from leaselib._model.missing.ranges import add, contains, remove
-from leaselib._model.missing.texts import describe_dropped
-from leaselib._model.missing.work import MissingWork
+from leaselib._missing.covering import cover_all_before
+from leaselib._missing.ranges import add, contains, remove
+from leaselib._missing.texts import describe_dropped
+from leaselib._missing.work import MissingWork
 from leaselib._model.registry import StoredDefinition
 
 SLOTS_MS = list(range(60_000, 660_000, 60_000))

@@ -4,9 +4,9 @@ import pytest
 
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
 from leaselib._leases.records import CANCELLED_PREFIX, IMPORT_RUNNER
-from leaselib._model.missing import covering, edits, successes
-from tests.missing_work.model.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
+from leaselib._missing import covering, edits, successes
 from tests.support.job_states import NOW, M, job, lost, queued, run
+from tests.unit.missing.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 
 SINGLE_CALL = f"request:{SINGLE_CALL_ID_PREFIX}a"
 

@@ -20,11 +20,11 @@ from leaselib._leases.metadata import LAST_REQUEST_KEY, REPAIRED, LastSkip, Meta
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import Change
 from leaselib._leases.rules.jobs import with_changes
+from leaselib._missing import closing, covering, failed_runs, ranges
+from leaselib._missing.kinds import has_covers_missed
+from leaselib._missing.review import Review
+from leaselib._missing.work import MissingWork
 from leaselib._model import run_requests
-from leaselib._model.missing import closing, covering, failed_runs, ranges
-from leaselib._model.missing.kinds import has_covers_missed
-from leaselib._model.missing.review import Review
-from leaselib._model.missing.work import MissingWork
 from leaselib._model.slots import is_waiting_one_off
 
 KEYS = ("failed", "failures", "lost", "lost_at", "done_until", "skipped")

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib._leases.metadata import MAX_MISSING_RANGES, MAX_SKIP_COUNT, Pause
-from leaselib._model import settling
+from leaselib._missing import settling
+from leaselib._missing.settling import Inherited, Skipped
 from leaselib._model.pauses import CLAIM_TRANSIT_MS
-from leaselib._model.settling import Inherited, Skipped
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
 
 PAUSE = Pause(None, 8 * M + 30_000, "ann", "")

@@ -4,8 +4,8 @@ import pytest
 
 from leaselib._leases.entries import InstanceInfo
 from leaselib._leases.views import Instance
+from leaselib._missing import kinds
 from leaselib._model.fleet import Fleet
-from leaselib._model.missing import kinds
 from leaselib._model.registry import StoredDefinition
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, stored_job

@@ -7,9 +7,9 @@ A missed one-off has no run, but counts as a failure too. See `missed_last_slot_
 from __future__ import annotations
 
 from leaselib._leases.records import JobState, RunRecord
+from leaselib._missing.covering import times_under_covers_missed
+from leaselib._missing.kinds import has_covers_missed, is_one_off, is_repaired_by_one_run
 from leaselib._model import registry
-from leaselib._model.missing.covering import times_under_covers_missed
-from leaselib._model.missing.kinds import has_covers_missed, is_one_off, is_repaired_by_one_run
 from leaselib._model.slots import is_waiting_one_off, schedule_of
 from leaselib.schedules import At
 

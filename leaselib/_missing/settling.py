@@ -31,12 +31,12 @@ from leaselib._leases.enums import SkipReason
 from leaselib._leases.job_facts import JobFacts
 from leaselib._leases.metadata import LOST_REASONS, MAX_SKIP_COUNT, MetadataChanges, MissingRange, Pause
 from leaselib._leases.records import JobState
+from leaselib._missing import backlog, displaced, kinds, lost_overlaps, ranges
+from leaselib._missing.unsettled import first_unsettled_ms, may_skip_past_slots
 from leaselib._model import registry
 from leaselib._model.effective_options import HandlerOptions, read_options
-from leaselib._model.missing import backlog, displaced, kinds, lost_overlaps, ranges
 from leaselib._model.pauses import covered_from_ms, paused_periods
 from leaselib._model.slots import latest_slot_ms, next_slot_ms, read_schedule, schedule_text_of
-from leaselib._model.unsettled import first_unsettled_ms, may_skip_past_slots
 from leaselib._util.clock import from_ms
 from leaselib.schedules import At, Schedule
 

@@ -14,12 +14,12 @@ from leaselib._leases.metadata import LAST_REQUEST_KEY
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import GetRun, ListRuns, Request
 from leaselib._leases.rules.jobs import with_changes
-from leaselib._model.missing import successes
-from leaselib._model.missing.covering import done_until_ms
-from leaselib._model.missing.failed_runs import find_open_failures, kept_failure_slots
-from leaselib._model.missing.kinds import is_one_off
-from leaselib._model.missing.known_runs import KnownRuns, RunsResponse
-from leaselib._model.missing.review import Review
+from leaselib._missing import successes
+from leaselib._missing.covering import done_until_ms
+from leaselib._missing.failed_runs import find_open_failures, kept_failure_slots
+from leaselib._missing.kinds import is_one_off
+from leaselib._missing.known_runs import KnownRuns, RunsResponse
+from leaselib._missing.review import Review
 from leaselib.schedules import Schedule
 
 REVIEWED_RUNS = 100

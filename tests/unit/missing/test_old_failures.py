@@ -4,9 +4,9 @@ import pytest
 
 from leaselib._leases.records import CANCELLED_PREFIX
 from leaselib._leases.rules.jobs import with_changes
-from leaselib._model.missing import old_failures
-from tests.missing_work.model.failed_runs import BETWEEN, EXTRA, failed, review
+from leaselib._missing import old_failures
 from tests.support.job_states import MINUTELY, M, lost
+from tests.unit.missing.failed_runs import BETWEEN, EXTRA, failed, review
 
 RECENT = [failed(6 * M), failed(7 * M)]
 CANCELLATION = CANCELLED_PREFIX + "ann"

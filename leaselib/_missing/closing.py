@@ -16,7 +16,7 @@ from typing import NamedTuple
 from leaselib._leases import rules
 from leaselib._leases.metadata import MetadataChanges
 from leaselib._leases.records import JobState, RunRecord
-from leaselib._model.missing import ranges
+from leaselib._missing import ranges
 
 
 class _Failure(NamedTuple):

@@ -20,11 +20,11 @@ from leaselib._leases import rules
 from leaselib._leases.metadata import CANCELLED, MAX_SKIP_COUNT, MetadataChanges
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.rules.jobs import with_changes
+from leaselib._missing import ranges, texts
+from leaselib._missing.failed_runs import counts_as_failed, missed_last_slot_ms
+from leaselib._missing.kinds import is_one_off, is_repaired_by_one_run
+from leaselib._missing.work import MissingWork
 from leaselib._model import later_tries, run_requests
-from leaselib._model.missing import ranges, texts
-from leaselib._model.missing.failed_runs import counts_as_failed, missed_last_slot_ms
-from leaselib._model.missing.kinds import is_one_off, is_repaired_by_one_run
-from leaselib._model.missing.work import MissingWork
 from leaselib._model.slots import is_waiting_one_off, schedule_of
 from leaselib.schedules import At
 

@@ -9,7 +9,7 @@ of `JobFacts` yourself. To ask a new question about missing slots:
    its `work(now_ms)` returns the `MissingWork`. Each job's plan in a repair has it as `plan.work`, and
    `_monitoring/repair_report.py` describes that plan to the user. Do not import lower-level modules such as `ranges`
    from outside `_model`, or `lint-imports` fails.
-3. Test it in `tests/missing_work/model/test_work.py`.
+3. Test it in `tests/unit/missing/test_work.py`.
 
 `MissingWork.slots()` omits the ranges of unknown or custom schedules, so use `end_slots` for the oldest or latest slot.
 
@@ -27,7 +27,7 @@ from typing import Literal
 from leaselib._leases.metadata import MAX_SKIP_COUNT
 from leaselib._leases.records import JobState
 from leaselib._leases.rules import MIN_TIME_MS
-from leaselib._model.missing import ranges
+from leaselib._missing import ranges
 
 Part = Literal["all", "lost", "failed"]
 """Which of a job's ranges to include."""

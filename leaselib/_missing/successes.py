@@ -17,11 +17,11 @@ from leaselib._leases import rules
 from leaselib._leases.metadata import REPAIRED, MetadataChanges, removal
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.rules.jobs import with_changes
+from leaselib._missing import closing, ranges
+from leaselib._missing.covering import cover, cover_all_before, done_until_ms, serves_single_call
+from leaselib._missing.kinds import WorkKind, has_covers_missed
+from leaselib._missing.known_runs import KnownRuns
 from leaselib._model import run_requests
-from leaselib._model.missing import closing, ranges
-from leaselib._model.missing.covering import cover, cover_all_before, done_until_ms, serves_single_call
-from leaselib._model.missing.kinds import WorkKind, has_covers_missed
-from leaselib._model.missing.known_runs import KnownRuns
 from leaselib.schedules import Schedule
 
 
