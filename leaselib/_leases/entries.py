@@ -46,7 +46,7 @@ class EntryKind:
     HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, and the hold. See `handler_pauses`.
     IMPORTS: Final = "imports"  # Which items of a file have been imported, under the digest of its content.
     UNLISTED_JOBS: Final = "unlisted"  # Names each job that `ListJobs` may omit. Only stores without indexes need it.
-    # The next two kinds keep instances from repeating or losing an alert. `_notifications.alerts.ledger` explains them.
+    # The next two kinds keep instances from repeating or losing an alert. `_runtime.notifications.alerts.ledger` explains them.
     ALERTS: Final = "alerts"  # "sent TIME" under an alert's key and markers, or "sending" under its key plus a token.
     UNSENT_ALERTS: Final = "unsent-alerts"  # An Alert, under a key that is made of its function, kind and topic.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from leaselib._core import Timing
-from leaselib._notifications.settings import NotificationSettings
+from leaselib._runtime.notifications.settings import NotificationSettings
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ import leaselib
 import leaselib.stores.protocol
 import leaselib.testing
 from leaselib._config.options import JobOptionsDict, StoredOptionsDict, field_name, job_options
-from leaselib._notifications.pings.sending import PING_EVENTS
+from leaselib._runtime.notifications.pings.sending import PING_EVENTS
 from leaselib.cli import build_parser
 from leaselib.events import EVENT_NAMES
 from leaselib.integrations.flask import Jobs

@@ -7,7 +7,7 @@ import pytest
 
 from leaselib import At, overview
 from leaselib._monitoring.problems import Status, job_problems
-from leaselib._notifications.alerts.findings import examine
+from leaselib._runtime.notifications.alerts.findings import examine
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from tests.support.dashboard import fetch

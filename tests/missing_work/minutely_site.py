@@ -3,10 +3,10 @@
 from leaselib import Every, overview
 from leaselib._config.options import job_options
 from leaselib._core import CodeJob
-from leaselib._housekeeping.overdue import find_overdue
 from leaselib._operations.repair.execution import queue_repair
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
+from leaselib._runtime.housekeeping.overdue import find_overdue
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.harness import Work
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._notifications.alerts.stacks import capture_stack
+from leaselib._runtime.notifications.alerts.stacks import capture_stack
 from tests.support.programs import PROJECT_ROOT
 
 COLLECT_WHILE_READING = """

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from leaselib import ConfigurationError, Every, MemoryStore, RunContext, Scheduler, StoreError, overview
-from leaselib._housekeeping.overdue import find_overdue
 from leaselib._leases.entries import EntryKind, InstanceInfo
 from leaselib._leases.requests import PutEntry
+from leaselib._runtime.housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from leaselib.testing import FakeContext
 from tests.support.instance_info import register_instance

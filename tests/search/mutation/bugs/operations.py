@@ -25,12 +25,12 @@ def caller_is_given_another_run(original, admin, job, *args):
     return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
 
 
-@wrapper("_housekeeping.overdue:_is_about_to_catch_up", Workday("L19"))
+@wrapper("_runtime.housekeeping.overdue:_is_about_to_catch_up", Workday("L19"))
 def alerts_wait_for_a_catch_up_forever(original, *args):
     return True
 
 
-@wrapper("_housekeeping.overdue:_needs_report", Workday("L19"))
+@wrapper("_runtime.housekeeping.overdue:_needs_report", Workday("L19"))
 def every_scan_repeats_its_alerts(original, *args):
     return True
 
@@ -41,17 +41,19 @@ def pauses_do_not_suppress_alerts(original, job, now_ms):
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
 
 
-@wrapper("_housekeeping.scan:Scan.update", Workday("S41", first=8))
+@wrapper("_runtime.housekeeping.scan:Scan.update", Workday("S41", first=8))
 def housekeeping_ends_pauses(original, scan, updates):
     return original(scan, [(job, {**changes, "paused": None}) for job, changes in updates])
 
 
 edit(
     "housekeeping_uses_a_stale_list_of_instances",
-    "_housekeeping.tidying:_clean_up_jobs",
+    "_runtime.housekeeping.tidying:_clean_up_jobs",
     "refresh_fleet=True",
     "refresh_fleet=False",
-    FailingTest("unit/housekeeping/test_expiry_and_tidying.py::test_holder_that_starts_during_the_scan_is_seen"),
+    FailingTest(
+        "unit/runtime/housekeeping/test_expiry_and_tidying.py::test_holder_that_starts_during_the_scan_is_seen"
+    ),
 )
 edit(
     "dashboard_cancels_every_run",
@@ -81,7 +83,7 @@ edit(
 )
 edit(
     "housekeeping_does_not_expect_the_pause",
-    "_housekeeping.scan:_conditional_update",
+    "_runtime.housekeeping.scan:_conditional_update",
     "*_GUARDED_KEYS",
     '*set(_GUARDED_KEYS) - {"paused"}',
     FailingTest(f"{RACE}[scan]"),

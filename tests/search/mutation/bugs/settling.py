@@ -79,7 +79,7 @@ def failures_leave_the_list_with_their_runs(original, *args):
     return False
 
 
-@wrapper("_housekeeping.expiry:_describe_missing_work", Workday("S45", first=3_015))
+@wrapper("_runtime.housekeeping.expiry:_describe_missing_work", Workday("S45", first=3_015))
 def retention_deletes_missing_work(original, *args):
     return ""
 

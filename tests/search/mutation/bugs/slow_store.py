@@ -23,4 +23,4 @@ def batch_times_out_after_two_seconds(patch):
 
 @bug(Workday("L29", first=7_000))
 def alert_ledger_times_out_after_two_seconds(patch):
-    patch.setattr("leaselib._notifications.alerts.ledger.REQUEST_TIMEOUT_S", 2)
+    patch.setattr("leaselib._runtime.notifications.alerts.ledger.REQUEST_TIMEOUT_S", 2)
