@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from leaselib._monitoring.handler_jobs import HandlerJobState
 from leaselib._monitoring.listing import JobFilter
+from leaselib._reports.handler_jobs import HandlerJobState
 from leaselib.dashboard._zones import DEFAULT_ZONE, ZONE_FIELD
 
 HANDLER_ROUTES: dict[HandlerJobState, str] = {

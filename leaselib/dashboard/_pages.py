@@ -7,9 +7,9 @@ from dataclasses import replace
 from datetime import datetime
 from http import HTTPStatus
 
-from leaselib._monitoring.handler_jobs import HandlerJobState
 from leaselib._monitoring.listing import JOB_FILTERS
 from leaselib._monitoring.views import JobView
+from leaselib._reports.handler_jobs import HandlerJobState
 from leaselib._util.clock import from_ms
 from leaselib._util.timeparse import parse_time
 from leaselib._util.validation import check_name

@@ -16,10 +16,10 @@ from __future__ import annotations
 import argparse
 from datetime import datetime
 
-from leaselib._monitoring.handlers import HandlerSummary, handler_summaries
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.remedies import advise_store_check
-from leaselib._monitoring.waiting_tries import WaitingTries, find_waiting_tries
+from leaselib._reports.handlers import HandlerSummary, handler_summaries
+from leaselib._reports.waiting_tries import WaitingTries, find_waiting_tries
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration
 from leaselib.cli import _arguments

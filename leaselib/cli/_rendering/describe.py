@@ -27,8 +27,8 @@ from leaselib._monitoring.display import (
 )
 from leaselib._monitoring.problems import Problem, Status, job_problems
 from leaselib._monitoring.rerun_advice import advice_for
-from leaselib._monitoring.status import status_of
 from leaselib._monitoring.views import JobDefinition, JobView, ProgressView
+from leaselib._reports.status import status_of
 from leaselib._util.formatting import format_duration, format_time
 
 PROGRESS_BAR_WIDTH = 20

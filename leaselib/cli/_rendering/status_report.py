@@ -27,9 +27,9 @@ from leaselib._monitoring.fleet_problems import advise_on_busy_threads, fleet_pr
 from leaselib._monitoring.listing import JobCount, JobFilter
 from leaselib._monitoring.problems import Status, job_problems
 from leaselib._monitoring.rerun_advice import RerunAdvice
-from leaselib._monitoring.summary import HandlerRow, JobGroup, SummaryRow, Survey, first_rows, summarize
 from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
+from leaselib._reports.summary import HandlerRow, JobGroup, SummaryRow, Survey, first_rows, summarize
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_time
 from leaselib._util.suggestions import suggest_command

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from leaselib._monitoring import remedies
 from leaselib._monitoring.problems import Status
-from leaselib._monitoring.summary import HandlerRow, JobGroup
+from leaselib._reports.summary import HandlerRow, JobGroup
 from leaselib.dashboard._actions.settings import HANDLER_PREFIX
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._scope import JobScope

@@ -11,8 +11,8 @@ from leaselib._monitoring.display import describe_next_try
 from leaselib._monitoring.failures import common_error, group_keys
 from leaselib._monitoring.listing import JobCount
 from leaselib._monitoring.problems import Status
-from leaselib._monitoring.status import is_stored_one_off, status_of
 from leaselib._monitoring.views import JobView
+from leaselib._reports.status import is_stored_one_off, status_of
 
 MAX_ROWS_PER_HANDLER = 10
 """A handler with more jobs than this gets a single row."""

@@ -2,8 +2,8 @@
 
 from leaselib import At
 from leaselib._monitoring.listing import JobListing
-from leaselib._monitoring.rolling_cache import READS_PER_REFRESH
-from leaselib._monitoring.survey import ROSTER_TTL_MS, Surveyor
+from leaselib._reports.rolling_cache import READS_PER_REFRESH
+from leaselib._reports.survey import ROSTER_TTL_MS, Surveyor
 from tests.support.job_records import HOUR, START
 
 LATER = At(START + HOUR)

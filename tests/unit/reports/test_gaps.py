@@ -6,7 +6,7 @@ from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.run_input import RunInput
 from leaselib._model.registry import StoredDefinition
 from leaselib._monitoring.display import SKIP_REASONS
-from leaselib._monitoring.gaps import find_gaps
+from leaselib._reports.gaps import find_gaps
 from leaselib._util.clock import to_ms
 from tests.support import job_states
 
