@@ -15,13 +15,13 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from leaselib._crontab.reading import CrontabJob
-from leaselib._crontab.user import inherited_home
 from leaselib._leases.records import JobState
 from leaselib._leases.views import Instance
 from leaselib._model.registry import registration_of, registrations_of
 from leaselib._util import clock, threads
 from leaselib._util.user import current_user
+from leaselib.cli._crontab.reading import CrontabJob
+from leaselib.cli._crontab.user import inherited_home
 from leaselib.errors import ConfigurationError, StoreError
 from leaselib.scheduler import Scheduler
 

@@ -90,8 +90,8 @@ edit(
 )
 edit(
     "export_ignores_a_cancellation",
-    "_operations.transfer.exporting:_run_item",
+    "cli._transfer.exporting:_run_item",
     " or record.cancel_request is not None",
     "",
-    FailingTest("unit/operations/transfer/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
+    FailingTest("unit/cli/transfer/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
 )

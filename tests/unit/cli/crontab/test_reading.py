@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from leaselib._crontab.reading import parse_crontab
-from leaselib._crontab.syntax import MAX_LINE_LENGTH, split_input
-from leaselib._crontab.variables import MAX_TOTAL_LENGTH, MAX_VARIABLES
+from leaselib.cli._crontab.reading import parse_crontab
+from leaselib.cli._crontab.syntax import MAX_LINE_LENGTH, split_input
+from leaselib.cli._crontab.variables import MAX_TOTAL_LENGTH, MAX_VARIABLES
 
 POSIX_ONLY = pytest.mark.skipif(os.name != "posix", reason="Windows has other shells and users.")
 
@@ -191,7 +191,7 @@ def test_tz_gets_no_warning_if_the_schedule_has_a_time_zone_too():
     ],
 )
 def test_command_warnings(monkeypatch, tmp_path, command, message):
-    monkeypatch.setattr("leaselib._crontab.mistakes.user_id", {"node": 1000}.get)
+    monkeypatch.setattr("leaselib.cli._crontab.mistakes.user_id", {"node": 1000}.get)
     monkeypatch.chdir(tmp_path)
     for program in ("node", "tool", "job.js"):
         (tmp_path / program).touch(0o755)
@@ -248,7 +248,7 @@ def test_password_file_supplies_missing_variables(monkeypatch):
 )
 def test_system_crontab_accepts_only_the_current_user(monkeypatch, line, message):
     monkeypatch.setenv("LOGNAME", "other")
-    monkeypatch.setattr("leaselib._crontab.user.user_id", {"me": os.geteuid(), "other": -5}.get)
+    monkeypatch.setattr("leaselib.cli._crontab.user.user_id", {"me": os.geteuid(), "other": -5}.get)
     crontab = parse_crontab(f"0 6 * * *\tme\tbackup.sh\n{line}".encode(), "UTC", system=True)
     assert [job.name for job in crontab.jobs] == [jobs("0 6 * * * backup.sh")[0].name]
     ((number, text),) = crontab.errors

@@ -12,12 +12,12 @@ from datetime import tzinfo
 from typing import Any, NamedTuple
 
 from leaselib._config.options import JobOptions, JobOptionsDict, job_options
-from leaselib._crontab import syntax
-from leaselib._crontab.mistakes import command_warnings, variable_warnings
-from leaselib._crontab.user import can_enter, environment, is_current_user, native
-from leaselib._crontab.variables import Variables
 from leaselib._util.foreign_options import unknown_option
 from leaselib._util.validation import check_name
+from leaselib.cli._crontab import syntax
+from leaselib.cli._crontab.mistakes import command_warnings, variable_warnings
+from leaselib.cli._crontab.user import can_enter, environment, is_current_user, native
+from leaselib.cli._crontab.variables import Variables
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, schedule_warnings
 from leaselib.schedules._zones import resolve_zone

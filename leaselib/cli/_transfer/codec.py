@@ -22,8 +22,8 @@ from leaselib._leases.records import truncate_error
 from leaselib._model.registry import StoredDefinition
 from leaselib._operations.action import clean_reason
 from leaselib._operations.manual_runs.refusals import MAX_PENDING_REQUESTS
-from leaselib._operations.transfer.fields import Fields
-from leaselib._operations.transfer.items import (
+from leaselib.cli._transfer.fields import Fields
+from leaselib.cli._transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
     End,
     HandlerItem,

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple, cast
 
-from leaselib._operations.transfer.codec import decode_line, encode_line
-from leaselib._operations.transfer.items import End, Header, Item
+from leaselib.cli._transfer.codec import decode_line, encode_line
+from leaselib.cli._transfer.items import End, Header, Item
 from leaselib.errors import ConfigurationError
 
 MAX_LINE_LENGTH = 16 * 1024 * 1024

@@ -8,8 +8,8 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from leaselib._crontab.syntax import DEFAULT_SHELL, USER_NAME, JobLine, Variable, split_input
-from leaselib._crontab.user import can_enter, environment, native, user_id
+from leaselib.cli._crontab.syntax import DEFAULT_SHELL, USER_NAME, JobLine, Variable, split_input
+from leaselib.cli._crontab.user import can_enter, environment, native, user_id
 
 _SHELL_WORDS = re.compile(
     r"[.:({\[]|\[\[|case|cd|command|echo|eval|exec|exit|export|false|for|if|kill|printf|read|set|source|test|time|trap|"

@@ -14,11 +14,11 @@ from leaselib._leases.metadata import LastSkip, LaterTry, MissingRange, Pause, S
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._model.registry import StoredDefinition
 from leaselib._operations.action import MAX_REASON_LENGTH, clean_reason
-from leaselib._operations.transfer import reading
-from leaselib._operations.transfer.codec import decode_line, encode_line
-from leaselib._operations.transfer.exporting import ExportResult, export_lines
-from leaselib._operations.transfer.items import HandlerItem, Header, JobItem, RunItem, StoredItem
-from leaselib._operations.transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
+from leaselib.cli._transfer import reading
+from leaselib.cli._transfer.codec import decode_line, encode_line
+from leaselib.cli._transfer.exporting import ExportResult, export_lines
+from leaselib.cli._transfer.items import HandlerItem, Header, JobItem, RunItem, StoredItem
+from leaselib.cli._transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
 from leaselib.stores import MemoryStore
 
 JOB = {

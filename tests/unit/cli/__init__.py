@@ -1,0 +1,1 @@
+"""Tests of the parts of leaselib.cli that need no command line."""
