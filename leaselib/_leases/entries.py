@@ -46,7 +46,7 @@ class EntryKind:
     HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, and the hold. See `handler_pauses`.
     IMPORTS: Final = "imports"  # Which items of a file have been imported, under the digest of its content.
     UNLISTED_JOBS: Final = "unlisted"  # Names each job that `ListJobs` may omit. Only stores without indexes need it.
-    # The next two kinds keep instances from repeating or losing an alert. `_runtime.notifications.alerts.ledger` explains them.
+    # The next two kinds keep instances from repeating or losing an alert. See `notifications.alerts.ledger`.
     ALERTS: Final = "alerts"  # "sent TIME" under an alert's key and markers, or "sending" under its key plus a token.
     UNSENT_ALERTS: Final = "unsent-alerts"  # An Alert, under a key that is made of its function, kind and topic.
     DASHBOARD: Final = "dashboard"  # The secret that dashboard processes share.
@@ -145,7 +145,7 @@ class InstanceInfo(NamedTuple):
             inherits these times, to tell a missed slot from one that waits for a thread. See `_core.attendance`.
             The empty key stands for the jobs in code.
         handler_kinds: The handlers for which one call can repair several slots, each with the reason, such as
-            "covers-missed". See `missing.kinds.HandlerKind`.
+            "covers-missed". See `_missing.kinds.HandlerKind`.
         handler_limits: What release 1.0 reported instead of `handler_options`.
         handler_options: By handler, the published options that were set for it or its scheduler, as any JSON values.
         hung_calls: The job and the slot of each call that is hung. For a rerun, the slot is that of the original run.

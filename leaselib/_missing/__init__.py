@@ -1,7 +1,8 @@
 """The work that a job is missing: its lost and failed slots. Start here to change how either is recorded.
 
 A job's record shows missing slots under five keys. The store writes the first two when a run ends. That rule is
-implemented in Python, Lua and SQL. Two related keys, `lost_at` and `done_until` (see `_leases.metadata`), list no slots.
+implemented in Python, Lua and SQL. Two related keys, `lost_at` and `done_until` (see `_leases.metadata`), list no
+slots.
 
 | key | holds | added by |
 | --- | --- | --- |
@@ -36,8 +37,8 @@ missing work. A cancelled slot is missing, but a repair omits it. A caller can s
 | `ranges`, `old_failures` | How are slots added to the ranges, and removed? |
 | `successes`, `covering`, `closing` | Which slots and failures does a successful run take off the list? |
 
-Outside `_model`, only `_core.jobs` may import `ranges`, `old_failures`, `successes`, `covering` or `closing`, because
-it records an instance's own runs. `lint-imports` enforces this.
+Outside this package, only `_core.jobs` may import `ranges`, `old_failures`, `successes`, `covering` or `closing`,
+because it records an instance's own runs. `lint-imports` enforces this.
 
 The record says which slots need a rerun, so that the answer survives the deletion of old runs, and an export.
 
@@ -46,8 +47,8 @@ The record says which slots need a rerun, so that the answer survives the deleti
 - The run's error and traceback come from `_model/exception_text.py` and from `encode_payload` in
   `_leases/checkpoints.py`. No store needs a change.
 - `record_end`, which writes `failed` and `failures`, is a lease rule, so follow the steps in `_leases.rules`. Change it
-  in `_leases/rules/jobs.py`, `job_outcome.lua` and `10_common.sql`. If you add a key, follow `_leases.metadata`, and also
-  clear the key in each store's purge and in `edits`.
+  in `_leases/rules/jobs.py`, `job_outcome.lua` and `10_common.sql`. If you add a key, follow `_leases.metadata`,
+  and also clear the key in each store's purge and in `edits`.
 - Which failures still need a rerun is decided in this package, in Python only. To change what is listed, add a function
   to `edits`, and write its result with `update_job`. To ask a new question, follow the steps in `work`.
 

@@ -8,7 +8,7 @@ of `JobFacts` yourself. To ask a new question about missing slots:
 2. Ask it where you need it. `read_review(store, state, timeout)` in `_operations/reviews.py` returns the `Review`, and
    its `work(now_ms)` returns the `MissingWork`. Each job's plan in a repair has it as `plan.work`, and
    `_reports/repair_report.py` describes that plan to the user. Do not import lower-level modules such as `ranges`
-   from outside `_model`, or `lint-imports` fails.
+   from outside `_missing`, or `lint-imports` fails.
 3. Test it in `tests/unit/missing/test_work.py`.
 
 `MissingWork.slots()` omits the ranges of unknown or custom schedules, so use `end_slots` for the oldest or latest slot.

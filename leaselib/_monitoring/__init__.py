@@ -1,4 +1,4 @@
-"""Views of a store for the CLI, the dashboard and metrics. This package only reads.
+"""Views of jobs, and their problems, for the scheduler, its alerts and `_reports`. This package only reads.
 
 Start with `overview`, which builds a `JobView` from a job's record and its instances. `problems` decides what is
 wrong with a job, and `fleet_problems` what is wrong with all of them.
@@ -7,6 +7,4 @@ This package uses these terms besides those in the glossary of `docs/architectur
 
 - A *listing* is a `JobListing`, the object that filters, counts and pages through jobs by way of the store's indexes.
 - A *sample* is the first jobs that pass a filter. A sample or a count is *capped* if it has stopped at its limit.
-- A *survey* is the limited selection of jobs that is read for `status` and the dashboard's first page, so that neither
-  reads a large store in full. `survey` reads these jobs, and `summary` arranges them in rows.
 """

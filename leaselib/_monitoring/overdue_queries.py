@@ -1,6 +1,6 @@
 """Where to look for overdue jobs while a handler is paused.
 
-The `overdue` index orders jobs by the time at which they become overdue (see `_leases.rules.indexes`). Pausing a handler
+The `overdue` index orders jobs by the time at which they become overdue (see `rules.indexes`). Pausing a handler
 does not change its jobs' records, so any number of them can precede a job that really is overdue. If there are many,
 callers instead read the jobs in code, and the due jobs of the other handlers with `unpaused_due_queries`.
 """

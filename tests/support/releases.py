@@ -55,6 +55,18 @@ RELEASES = (
     RELEASE_1_2_8,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
+MOVED_FOLDERS = [
+    ("_model", "_leases"),
+    ("_model/missing", "_missing"),
+    ("_model", "_missing"),
+    ("_monitoring", "_reports"),
+    ("_notifications", "_runtime/notifications"),
+    ("_housekeeping", "_runtime/housekeeping"),
+    ("_operations/transfer", "cli/_transfer"),
+]
+"""The folders that modules had before 2.0, and have now."""
+_MODULE_ALIAS = "sys.modules[__name__] = moved"
+_PACKAGE_ALIAS = "def __getattr__(name): return getattr(moved, name)"
 
 
 def extract_release(commit: str, folder: Path) -> Path:
@@ -74,4 +86,17 @@ def _extract_once(commit: str) -> Path:
     target = Path(at_session_end.enter_context(tempfile.TemporaryDirectory(prefix="leaselib-release-")))
     with zipfile.ZipFile(io.BytesIO(output)) as archive:
         archive.extractall(target)
+    _add_current_module_names(target / "leaselib")
     return target
+
+
+def _add_current_module_names(package: Path) -> None:
+    """Let today's harnesses import a release's private modules from the folders that they have moved to."""
+    for old_folder, new_folder in MOVED_FOLDERS:
+        for old in sorted((package / old_folder).rglob("*.py")):
+            new = package / new_folder / old.relative_to(package / old_folder)
+            name = ".".join(old.relative_to(package.parent).with_suffix("").parts).removesuffix(".__init__")
+            if not new.exists():
+                new.parent.mkdir(parents=True, exist_ok=True)
+                alias = _PACKAGE_ALIAS if old.name == "__init__.py" else _MODULE_ALIAS
+                new.write_text(f"import sys, {name} as moved\n{alias}\n", "utf-8")

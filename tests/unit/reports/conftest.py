@@ -1,0 +1,1 @@
+from tests.unit.monitoring.conftest import records  # noqa: F401
