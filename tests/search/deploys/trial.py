@@ -2,6 +2,7 @@
 
 import math
 from collections import Counter
+from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import NamedTuple
@@ -62,7 +63,7 @@ class Trial(World):
             if job.is_stored:
                 instance.add_handler(job.name, **{"jitter": None, **options})
             else:
-                instance.add(JobSpec(job.name, job.schedule, job_options(options)))
+                instance.add(JobSpec(job.name, job.schedule, _options_in_code(options)))
         instance.start()
         for period in plan.busy:
             if period.stop > self.now_ms:
@@ -104,6 +105,12 @@ class Trial(World):
     def _work(self, instance, attempt):
         self.calls[attempt.record.job, attempt.record.slot_ms] += 1
         return Work(self._rng.choice((5, 50, 400)))
+
+
+def _options_in_code(given):
+    """Return a job's options as `Scheduler.add` builds them. Since 2.0, it notes whether the job has set a jitter."""
+    options = job_options(given)
+    return replace(options, has_own_jitter="jitter" in given) if hasattr(options, "has_own_jitter") else options
 
 
 def periods_without_store(plan):
