@@ -72,10 +72,11 @@ def dismiss(state: JobState, review: Review, target: Target, now_ms: int) -> tup
     if all(state.metadata.get(key) == value for key, value in changes.items()):
         return None, 0
     dismissed = with_changes(state, changes)
-    changes |= _close_missed_last_slot(state, dismissed, now_ms) | _drop_reruns(review, dismissed, now_ms)
+    dropped_reruns = _drop_reruns(review, dismissed, now_ms)
+    changes |= _close_missed_last_slot(state, dismissed, now_ms) | dropped_reruns
     # A repair may be about to queue reruns of these slots. It expects this key to be unchanged, so it will read again.
     changes[LAST_REQUEST_KEY] = f"dismissed-{now_ms}"
-    return Change(changes, facts.expected(ranges.GUARD_KEY, "failures", LAST_REQUEST_KEY)), count
+    return Change(changes, facts.expected(ranges.GUARD_KEY, "failures", LAST_REQUEST_KEY, *dropped_reruns)), count
 
 
 def _close_missed_last_slot(state: JobState, dismissed: JobState, now_ms: int) -> MetadataChanges:
