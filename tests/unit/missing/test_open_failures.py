@@ -93,7 +93,11 @@ def test_failure_under_an_old_release_counts():
 def test_dismissing_a_slot_also_dismisses_failed_extra_runs():
     found = review(failed(M), EXTRA)
     assert edits.dismiss(found.state, found, "lost", NOW) == (None, 0)
-    assert edits.dismiss(found.state, found, M, NOW)[0].changes == {"failures": None, "failed": None}
+    assert edits.dismiss(found.state, found, M, NOW)[0].changes == {
+        "failures": None,
+        "failed": None,
+        "last_request": f"dismissed-{NOW}",
+    }
 
 
 def test_dismissing_a_slot_that_is_not_missing_changes_nothing():
