@@ -80,16 +80,18 @@ def fleet_problems(
 
 
 def _group_jobs(jobs: Iterable[JobView], now: datetime) -> dict[Status, list[JobView]]:
-    """List each job under its most urgent problem, and also under any that is critical or calls for a rerun."""
+    """List each job under its most urgent problem, and also under any that is critical or concerns missing work."""
     by_status = defaultdict(list)
     for job in jobs:
         found = [status for status, problem in job_problems(job, now).items() if not problem.is_being_repaired]
         if Status.FAILED in found and Status.NEEDS_A_RERUN in found:
             found.remove(Status.FAILED)  # The need for a rerun says more.
+        elif Status.MISSING_WORK in found and found[0] is Status.FAILED:
+            found.remove(Status.MISSING_WORK)  # The failure says more.
         for status in found:
             if status is Status.FAILED and status is found[0] and job.waiting_one_off:
                 by_status[Status.RETRYING].append(job)  # It has got a new time, as from another `put_job`.
-            elif status is found[0] or status in (*CRITICAL, Status.NEEDS_A_RERUN):
+            elif status is found[0] or status in (*CRITICAL, Status.NEEDS_A_RERUN, Status.MISSING_WORK):
                 by_status[status].append(job)
     return by_status
 
