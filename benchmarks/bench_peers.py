@@ -29,7 +29,7 @@ from harness.common import (
     versions,
 )
 from harness.libraries import BACKLOGS, LIBRARIES
-from harness.processes import Figures, measure, measure_backlog, throughput
+from harness.processes import Figures, Throughput, measure, measure_backlog
 
 Results = dict[tuple[str, str], Figures]
 """By store and library."""
@@ -65,8 +65,11 @@ CHART_NOTES = [
 
 def compare_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:
     """Measure jobs that are due every second. Duplicates are counted once, because they are not a matter of speed."""
-    pairs = _pairs(servers, peers, lambda kind, name: kind in LIBRARIES[name].saturating_jobs)
-    measurements = {pair: partial(_measure_scheduled, *pair, servers[pair[0]]) for pair in pairs}
+    pairs = _pairs(servers, peers, lambda kind, name: kind in LIBRARIES[name].stores)
+    measurements = {
+        (kind, name): partial(_measure_scheduled, kind, name, servers[kind], Throughput(name, kind, servers[kind]))
+        for kind, name in pairs
+    }
     results = summarize_rounds(measure_rounds(measurements, rounds))
     for (kind, name), figures in results.items():
         if kind != "memory":
@@ -90,10 +93,11 @@ def summarize_rounds(rounds: Mapping[tuple[str, str], Sequence[Figures]]) -> Res
     return results
 
 
-def _measure_scheduled(kind: str, name: str, server: str) -> Figures:
+def _measure_scheduled(kind: str, name: str, server: str, throughput: Throughput) -> Figures:
     light = measure(name, kind, server, 100, SECONDS, warm_up=1)
     late = light["late"] if light["runs"] > 90 else math.inf
-    return {"runs": throughput(name, kind, server, THROUGHPUT_SECONDS), "late": late, "cpu": light["cpu"]}
+    [runs] = throughput.measure(THROUGHPUT_SECONDS)
+    return {"runs": runs, "jobs": throughput.jobs, "late": late, "cpu": light["cpu"]}
 
 
 def compare_one_offs(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:

@@ -14,7 +14,7 @@ import itertools
 import os
 import statistics
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -32,7 +32,7 @@ from harness.common import (
     require_packages,
     store_url,
 )
-from harness.processes import Figures, measure_backlog, throughput
+from harness.processes import Figures, Throughput, measure_backlog
 
 CURRENT = "current"
 ROUNDS = 9
@@ -45,12 +45,21 @@ HEADS = [
     "Median ratio (range)",
     "Current is faster",
 ]
-Load = Callable[[str, str, Path], Figures]
-"""Takes the kind of store, its server and the folder of a version. Returns rates per second, by their titles."""
+Round = Callable[[Sequence[Path]], list[Figures]]
+"""Takes the folders of the versions, and measures them in that order. Returns their rates per second, by title."""
+Load = Callable[[str, str], Round]
+"""Takes the kind of store and its server."""
 
 
-def scheduled(kind: str, server: str, source: Path, seconds: int = THROUGHPUT_SECONDS) -> Figures:
-    return {"Scheduled runs": throughput("leaselib", kind, server, seconds, source)}
+def scheduled(kind: str, server: str, seconds: int = THROUGHPUT_SECONDS) -> Round:
+    throughput = Throughput("leaselib", kind, server)
+
+    def measure_round(sources: Sequence[Path]) -> list[Figures]:
+        rates = throughput.measure(seconds, sources)
+        print(f"{kind}: every version had {throughput.jobs:,} scheduled jobs.", file=sys.stderr)
+        return [{"Scheduled runs": rate} for rate in rates]
+
+    return measure_round
 
 
 def one_offs(kind: str, server: str, source: Path) -> Figures:
@@ -64,7 +73,12 @@ def commit(kind: str, server: str, source: Path) -> Figures:
     return {"Jobs of one commit": jobs / commit_ms * 1000}
 
 
-LOADS: dict[str, Load] = {"scheduled": scheduled, "one-offs": one_offs, "commit": commit}
+def fixed_load(measure: Callable[[str, str, Path], Figures]) -> Load:
+    """Return a load that measures each version once per round."""
+    return lambda kind, server: lambda sources: [measure(kind, server, source) for source in sources]
+
+
+LOADS: dict[str, Load] = {"scheduled": scheduled, "one-offs": fixed_load(one_offs), "commit": fixed_load(commit)}
 
 
 def measure_rounds(
@@ -74,9 +88,10 @@ def measure_rounds(
     order = list(releases.items())
     order.insert(1, (CURRENT, PROJECT))  # Between two releases, it is measured right before or after each.
     rates: dict[str, list[Figures]] = {version: [] for version, _ in order}
+    measure_round = load(kind, server)
     for index in range(rounds):
-        for version, source in order:
-            figures = load(kind, server, source)
+        versions, sources = zip(*order, strict=True)
+        for version, figures in zip(versions, measure_round(sources), strict=True):
             rates[version].append(figures)
             shown = ", ".join(f"{title} {number(rate)}" for title, rate in figures.items())
             print(f"Round {index + 1} of {rounds}, {kind}, {version}: {shown}", file=sys.stderr)

@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,6 +25,10 @@ TIMEOUT_S = 120
 MAX_DRAIN_S = 30
 DRAINED_SLOTS = 3
 """The backlog has drained when every job has started this many slots in a row before its next one was due."""
+FIRST_JOBS = 500
+SATURATED_SHARE = 0.75
+"""A library is saturated if it starts at most this share of the runs that are due."""
+PROBE_SECONDS = 2
 Figures = dict[str, float]
 
 
@@ -185,14 +189,34 @@ def measure(
     }
 
 
-def throughput(name: str, kind: str, server: str, seconds: float, source: Path = PROJECT) -> float:
-    """Measure the runs per second when more jobs are due than can run."""
-    library = LIBRARIES[name]
-    jobs = library.saturating_jobs[kind]
-    runs = measure(name, kind, server, jobs, seconds, warm_up=library.warm_up_s, source=source)["runs"]
-    if runs > 0.95 * jobs:
-        print(f"{kind}, {name}: {jobs:,} jobs are too few. Raise saturating_jobs in libraries.py.", file=sys.stderr)
-    return runs
+class Throughput:
+    """Measure a library's runs per second on one store, with more jobs due every second than it can run.
+
+    The number of jobs doubles until the library is saturated, and later measurements start with that number.
+    """
+
+    def __init__(self, name: str, kind: str, server: str) -> None:
+        self._name, self._kind, self._server = name, kind, server
+        self.jobs = FIRST_JOBS
+        self._is_probed = False
+
+    def measure(self, seconds: float, sources: Sequence[Path] = (PROJECT,)) -> list[float]:
+        """Return the runs per second with leaselib from each of `sources`. All get the same number of jobs."""
+        if not self._is_probed:  # Short measurements skip the numbers that are far too low.
+            self._saturate(PROBE_SECONDS, 1, sources)
+            self._is_probed = True
+        return self._saturate(seconds, LIBRARIES[self._name].warm_up_s, sources)
+
+    def _saturate(self, seconds: float, warm_up: int, sources: Sequence[Path]) -> list[float]:
+        rates: list[float] = []
+        while len(rates) < len(sources):
+            source = sources[len(rates)]
+            figures = measure(self._name, self._kind, self._server, self.jobs, seconds, warm_up=warm_up, source=source)
+            rates.append(figures["runs"])
+            if figures["runs"] > SATURATED_SHARE * self.jobs:
+                self.jobs *= 2
+                rates.clear()
+        return rates
 
 
 def measure_backlog(name: str, kind: str, server: str, source: Path = PROJECT) -> Figures:
