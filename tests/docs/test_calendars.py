@@ -20,7 +20,7 @@ def days_between_next_slots(schedule):
 @pytest.mark.parametrize("week", ["*/2", "2-52/2"])
 def test_step_in_weeks_has_the_stated_gap(week):
     days = days_between_next_slots(Cron(week=week, weekday="mon"))
-    assert re.search(f'`week="{re.escape(week)}"` [a-z ]+ ([0-9]+) days', pages.read("rare-cases.md"))[1] == str(days)
+    assert re.search(f'`week="{re.escape(week)}"` [a-z ]+ ([0-9]+) days', pages.read("schedules.md"))[1] == str(days)
 
 
 def test_step_in_months_does_not_continue_into_the_next_year():
