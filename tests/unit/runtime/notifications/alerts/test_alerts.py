@@ -1,10 +1,12 @@
 """What `on_problem` reports, what it leaves out, and how often it calls its functions."""
 
 import logging
+import os
 import subprocess
 import threading
 from datetime import datetime, timedelta, timezone
 from functools import partial
+from unittest import mock
 
 import pytest
 from flask import Flask, current_app
@@ -186,6 +188,19 @@ def test_function_that_raises_affects_no_other_and_its_arguments_are_not_logged(
     unsent = [message for message in caplog.messages if "was not sent" in message]
     assert len(unsent) == 2
     assert "hunter2" not in unsent[0]
+
+
+def test_log_names_the_file_of_a_decorated_function_that_raises(scheduler, caplog):
+    @scheduler.on_problem
+    @mock.patch.dict(os.environ, MAIL_SERVER="localhost")
+    def send(subject, text):
+        fail()
+
+    scheduler.add(fail, Every(minutes=1), name="sync")
+    with simulate(scheduler) as simulation:
+        simulation.advance(seconds=90)
+    unsent = [message for message in caplog.messages if "was not sent" in message]
+    assert f"send ({__file__}, line " in unsent[0]
 
 
 @pytest.mark.parametrize(
