@@ -55,7 +55,7 @@ class TokenSigner:
             self._store.send_request(new_key, DEFAULT_TIMEOUT_S)
             entries = self._store.list_entries(EntryKind.DASHBOARD)
         if not entries:
-            raise StoreError("This store has no entry table, which dashboard actions need. Omit `authorize`.")
+            raise StoreError("This store has no entry table, which actions need. Let `authorize` allow only `view`.")
         return [entry.text for entry in entries]
 
 

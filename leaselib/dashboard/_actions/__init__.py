@@ -3,7 +3,8 @@
 `ACTIONS` maps the `act` field of a form to the action's function, permissions and texts. `_app` has checked the
 permissions and the CSRF token before it calls such a function.
 
-Each action keeps to what its form showed. If that has changed, it raises `StaleFormError` and changes nothing.
+Each action keeps to what its form showed. If that has changed, most raise `StaleFormError` and change nothing. A repair
+returns its new plan instead, and the dismissal of a whole list leaves out the jobs that have changed.
 """
 
 from __future__ import annotations
