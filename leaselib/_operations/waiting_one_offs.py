@@ -23,7 +23,9 @@ def waiting_slot_ms(store: Storage, state: JobState, now_ms: int) -> int | None:
     if facts.is_stored:
         return facts.due_ms if is_waiting_one_off(state) else None
     in_code = _schedule_in_code(store, state)
-    schedule = read_schedule(facts.override_schedule or in_code)
+    # An override for an earlier time in code ends as soon as the new time is registered.
+    override = facts.override_schedule if facts.overridden_one_off in (None, in_code) else None
+    schedule = read_schedule(override or in_code)
     if not isinstance(read_schedule(in_code), At) or not isinstance(schedule, At):
         return None
     # A job has no due time until an instance has registered it.

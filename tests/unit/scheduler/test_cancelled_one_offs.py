@@ -65,6 +65,17 @@ def test_new_time_in_code_ends_the_cancellation(new_time):
     assert (app.slots, app.alerts) == ([new_time], [])
 
 
+def test_new_time_in_code_can_be_cancelled_before_it_is_registered():
+    app = Launch()
+    with Simulation(app.scheduler, at=START) as simulation:
+        app.scheduler.cancel("launch")
+        simulation.advance(10)
+        app.define(START + 2 * HOUR)
+        app.scheduler.cancel("launch")
+        simulation.advance(hours=3)
+    assert (app.slots, app.alerts) == ([], [])
+
+
 def test_reset_ends_the_cancellation():
     app = Launch()
     with Simulation(app.scheduler, at=START) as simulation:
