@@ -76,6 +76,20 @@ def test_new_time_in_code_can_be_cancelled_before_it_is_registered():
     assert (app.slots, app.alerts) == ([], [])
 
 
+@pytest.mark.parametrize("action", ["cancel", "run_now"])
+def test_new_time_in_code_is_caught_up_if_it_has_just_passed(action):
+    app = Launch()
+    with Simulation(app.scheduler, at=START) as simulation:
+        getattr(app.scheduler, action)("launch")
+        simulation.advance(10)
+        simulation.kill()
+        app.define(START + 2 * HOUR)
+        simulation.advance(hours=2)
+        simulation.start()
+        simulation.advance(hours=1)
+    assert (app.slots.count(START + 2 * HOUR), app.alerts) == (1, [])
+
+
 def test_reset_ends_the_cancellation():
     app = Launch()
     with Simulation(app.scheduler, at=START) as simulation:
