@@ -159,7 +159,7 @@ def test_rename_is_no_difference_but_a_planted_change_is(checkout, seed):
     exit_code, output = compare(checkout, f"HEAD {seed}")
     assert (exit_code, output.splitlines()[-1]) == (0, "0 of 1 seeds differ"), output
 
-    edit(checkout / "leaselib/_model", r"now_ms \+ request\.lease_ms\b", r"\g<0> + 1")
+    edit(checkout / "leaselib/_leases", r"now_ms \+ request\.lease_ms\b", r"\g<0> + 1")
     exit_code, output = compare(checkout, f"HEAD {seed}")
     assert exit_code == 1, output
     old_ms, new_ms = (int(re.search(rf"{side}:\n.*lease_end_ms=(\d+)", output)[1]) for side in ("HEAD", "checkout"))
