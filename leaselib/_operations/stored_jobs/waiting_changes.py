@@ -4,8 +4,8 @@ Each such change has an `on_commit` callback, so Django's list of callbacks says
 
 | callback | change |
 | --- | --- |
-| `WaitingWrite` | A put or a deletion, which the callback writes |
-| One of `commit_groups` | An enqueued job for a separate store, which the callback writes |
+| One of `commit_groups`, with a `WaitingWrite` | A put or a deletion, which the callback writes |
+| Any other one of `commit_groups` | An enqueued job for a separate store, which the callback writes |
 | `JoinedWrite` | An enqueued job that is already written in the transaction |
 
 An action that does not wait for the commit, such as `pause`, calls `write_waiting` so that it overtakes none of them.
@@ -13,8 +13,9 @@ An action that does not wait for the commit, such as `pause`, calls `write_waiti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
+from itertools import groupby
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -22,48 +23,74 @@ from leaselib._hosts.django import commit_groups, transactions
 from leaselib._leases.records import JobState
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
-from leaselib._operations.stored_jobs.separate_writes import write_now, write_with_retries
+from leaselib._operations.stored_jobs.separate_writes import BATCH_SIZE, write_now, write_with_retries
+from leaselib._util.batching import batched
+from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
+
+_log = get_logger("leaselib.scheduler")
 
 
 @dataclass(eq=False, repr=False)
 class WaitingWrite:
-    """An `on_commit` callback that writes the changes of one call.
+    """The changes of one call, which are written after the commit.
 
     Attributes:
         states: The jobs that are still to be written, as they will probably be afterwards.
-        write: Writes the changes of the named jobs.
+        changes: Each job's name, and what `write` takes for that job.
+        write: Writes some changes. Adjacent calls that have the same function share a batch.
         may_expire: Whether a failed write must not be repeated, as in `write_with_retries`.
     """
 
     store: Storage
     states: dict[str, JobState]
-    write: Callable[[StoredJobs, Container[str]], object]
+    changes: Sequence[tuple[str, Any]]
+    write: Callable[[StoredJobs, list[Any]], object]
     timeout: float
     may_expire: bool
     wake_instance: Callable[[], None]
 
-    def __call__(self) -> None:
-        if not self.states:
-            return
-        try:
-            self.write_separately(self.states)
-        except StoreError as error:
-            first = next(iter(self.states))
-            jobs = f"job {first!r}" if len(self.states) == 1 else f"{len(self.states):,} jobs, such as {first!r},"
-            raise StoreError(
-                f"The transaction has committed, but its change of {jobs} may not be stored. Repeat that call, and "
-                f"also the transaction's later calls, because Django skips its later on_commit callbacks. {error}",
-                transient=error.transient,
-                job=first,
-                unreplicated=error.unreplicated,
-                locked=error.locked,
-            ) from error
-        self.wake_instance()
+    def wait_for(self, atomic: Any) -> None:
+        """Have the commit of `atomic` write the changes."""
+        commit_groups.on_commit(atomic, self, _write_after_commit, key=WaitingWrite)
 
-    def write_separately(self, names: Container[str]) -> None:
-        """Write the changes of some jobs on the store's own connections."""
-        write_with_retries(self.store, lambda jobs: self.write(jobs, names), self.timeout, may_expire=self.may_expire)
+    def changes_of(self, names: Container[str]) -> list[Any]:
+        return [change for name, change in self.changes if name in names]
+
+
+def _write_after_commit(calls: list[WaitingWrite], _count_later: Callable[[], int]) -> None:
+    """Write the changes of adjacent calls in order, and in as few round trips as possible."""
+    waiting = (call for call in calls if call.states)
+    for _, alike in groupby(waiting, lambda call: (call.store, call.write, call.timeout, call.may_expire)):
+        for batch in batched(alike, BATCH_SIZE):
+            try:
+                _write_separately(batch[0], [change for call in batch for change in call.changes_of(call.states)])
+            except StoreError as error:
+                raise StoreError(
+                    f"{_describe_doubt(batch)} {error}",
+                    transient=error.transient,
+                    job=next(iter(batch[0].states)),
+                    unreplicated=error.unreplicated,
+                    locked=error.locked,
+                ) from error
+            except (SystemExit, KeyboardInterrupt) as error:  # For example, gunicorn's timeout raises SystemExit.
+                _log.error("%s interrupted a change of jobs. %s", type(error).__name__, _describe_doubt(batch))
+                raise
+            batch[0].wake_instance()
+
+
+def _write_separately(call: WaitingWrite, changes: list[Any]) -> None:
+    """Write changes with the function and the options of `call`, on the store's own connections."""
+    write_with_retries(call.store, lambda jobs: call.write(jobs, changes), call.timeout, may_expire=call.may_expire)
+
+
+def _describe_doubt(batch: Sequence[WaitingWrite]) -> str:
+    names = list(dict.fromkeys(name for call in batch for name in call.states))
+    jobs = f"job {names[0]!r}" if len(names) == 1 else f"{len(names):,} jobs, beginning with {names[0]!r},"
+    return (
+        f"The transaction has committed, but its change of {jobs} may not be stored. Repeat that call, and "
+        "also the transaction's later calls, because Django skips its later on_commit callbacks."
+    )
 
 
 @dataclass(eq=False, repr=False)
@@ -82,6 +109,8 @@ class JoinedWrite:
 class _Index:
     """The entries of one list of callbacks, by store and job. An entry is a callback and its open savepoints.
 
+    A `WaitingWrite` stands for its callback.
+
     Django only appends to its current list, so each entry is read once. A commit or a rollback replaces the list.
     """
 
@@ -90,13 +119,15 @@ class _Index:
     by_job: dict[tuple[object, str], list[tuple[Any, set[str | None]]]] = field(default_factory=dict)
 
     def read_new_entries(self) -> None:
-        for savepoints, callback, *_ in self.entries[self.read_count :]:
+        for savepoints, listed, *_ in self.entries[self.read_count :]:
             keys: list[tuple[object, str]] = []
+            member = commit_groups.waiting_member(listed)
+            callback = member.item if member and isinstance(member.item, WaitingWrite) else listed
             if isinstance(callback, WaitingWrite):
                 keys = [(callback.store, job) for job in callback.states]
             elif isinstance(callback, JoinedWrite):
                 keys = [(callback.store, callback.job)]
-            elif member := commit_groups.waiting_member(callback):
+            elif member:
                 keys = [(member.key, member.item.put.name)]
             for key in keys:
                 self.by_job.setdefault(key, []).append((callback, savepoints))
@@ -154,9 +185,9 @@ def write_waiting(store: Storage, name: str | None, timeout: float, connection: 
             member.is_done = True
         elif isinstance(callback, WaitingWrite) and name in callback.states:
             if joined is None:
-                callback.write_separately({name})
+                _write_separately(callback, callback.changes_of({name}))
             else:
-                callback.write(StoredJobs(store, connection=joined, timeout=timeout), {name})
+                callback.write(StoredJobs(store, connection=joined, timeout=timeout), callback.changes_of({name}))
             del callback.states[name]
     return joined if connection is None else connection
 
