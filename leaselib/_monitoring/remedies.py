@@ -14,7 +14,7 @@ BACKLOG = (
     "max_workers."
 )
 NO_INSTANCE = "Start an instance that has the job or its handler."
-DISAGREEMENT = "Running instances define this job differently. Unless a deploy is in progress, make them match."
+DISAGREEMENT = "Running instances define a job differently during a deploy. Otherwise, make the definitions match."
 NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempts allows no further one."
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
