@@ -13,7 +13,7 @@ An action that does not wait for the commit, such as `pause`, calls `write_waiti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any
@@ -24,7 +24,6 @@ from leaselib._leases.records import JobState
 from leaselib._operations.storage import Storage
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs
 from leaselib._operations.stored_jobs.separate_writes import BATCH_SIZE, write_now, write_with_retries
-from leaselib._util.batching import batched
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 
@@ -62,7 +61,7 @@ def _write_after_commit(calls: list[WaitingWrite], _count_later: Callable[[], in
     """Write the changes of adjacent calls in order, and in as few round trips as possible."""
     waiting = (call for call in calls if call.states)
     for _, alike in groupby(waiting, lambda call: (call.store, call.write, call.timeout, call.may_expire)):
-        for batch in batched(alike, BATCH_SIZE):
+        for batch in _batches(alike):
             try:
                 _write_separately(batch[0], [change for call in batch for change in call.changes_of(call.states)])
             except StoreError as error:
@@ -77,6 +76,23 @@ def _write_after_commit(calls: list[WaitingWrite], _count_later: Callable[[], in
                 _log.error("%s interrupted a change of jobs. %s", type(error).__name__, _describe_doubt(batch))
                 raise
             batch[0].wake_instance()
+
+
+def _batches(calls: Iterable[WaitingWrite]) -> Iterator[list[WaitingWrite]]:
+    """Yield batches in which no two calls change the same job.
+
+    A retry repeats the whole batch. It would otherwise bring back a job's earlier time, and so could run the job again.
+    """
+    batch: list[WaitingWrite] = []
+    names: set[str] = set()
+    for call in calls:
+        if len(batch) == BATCH_SIZE or not names.isdisjoint(call.states):
+            yield batch
+            batch, names = [], set()
+        batch.append(call)
+        names.update(call.states)
+    if batch:
+        yield batch
 
 
 def _write_separately(call: WaitingWrite, changes: list[Any]) -> None:
