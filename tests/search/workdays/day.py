@@ -204,8 +204,12 @@ class Day:
                 editions.append(Edition(call.edition, definition, call.at_ms, call.ended_ms, self.end_ms))
 
     def in_stored_order(self, calls):
-        """Sort clients' calls by time. Of two puts that race, the one that the store has applied last comes last."""
+        """Sort clients' calls by time. If puts and deletions race, the one that the store applied last comes last."""
         stored_ms = {entry.sender: entry.at_ms for entry in self.entries("definition")}
+        for call in (call for call in calls if call.method == "delete_job"):
+            for record in self.entries("record", call.job):
+                if record.sender == call.name and record.schedule is None:
+                    stored_ms[call.name] = record.at_ms
         return sorted(calls, key=lambda call: min(stored_ms.get(call.name, call.at_ms), call.ended_ms))
 
     def healthy_parts(self, since_ms, until_ms, instance=None):
