@@ -92,14 +92,19 @@ class Alert(NamedTuple):
 
     def encode(self) -> str:
         """Return the entry text."""
-        return json.dumps(self._asdict())
+        fields = self._asdict()
+        if (
+            self.kind == "failed"
+        ):  # 1.2.8 would take a class for a new loss, and repeat the alert that it has just sent.
+            fields["causes"] = fields.pop("losses")
+        return json.dumps(fields)
 
     @classmethod
     def decode(cls, text: str) -> Alert:
         """Parse an entry text, or raise one of `DECODE_ERRORS`."""
         fields = {"program": "", "losses": (), **json.loads(text)}
         texts = {name: str(fields[name]) for name in cls._fields if name not in ("since_ms", "jobs", "losses")}
-        jobs, losses = tuple(map(str, fields["jobs"])), tuple(map(str, fields["losses"]))
+        jobs, losses = tuple(map(str, fields["jobs"])), tuple(map(str, fields.get("causes", fields["losses"])))
         return cls(**texts, since_ms=int(fields["since_ms"]), jobs=jobs, losses=losses)
 
 

@@ -1,5 +1,7 @@
 """Each class of exception has its own quiet period."""
 
+import json
+
 import pytest
 
 from leaselib import MemoryStore, Scheduler
@@ -43,3 +45,9 @@ def test_failure_just_before_the_alert_of_another_instance_is_dropped_unless_its
     key = limits.key_of("mail", alert)
     sent_times = dict.fromkeys([key, *limits.markers_of(key, alert._replace(losses=reported), "shop")], 2)
     assert limits.has_been_reported(key, alert, sent_times) == is_dropped
+
+
+def test_saved_alert_keeps_its_classes_where_the_previous_release_does_not_look():
+    alert = Alert("failed", "sync", "sync failed (KeyError)", "", since_ms=1, losses=("sync failed (KeyError)",))
+    assert Alert.decode(alert.encode()) == alert
+    assert "losses" not in json.loads(alert.encode())
