@@ -80,7 +80,7 @@ def test_new_schedules_run_with_their_arguments_in_the_scheduler_zone() -> None:
         runs.append(f"{label} {ctx.slot:%d %H:%M}")
 
     scheduler.at("2200-01-02 10:00", name="at", args=["at"])(record)
-    scheduler.cron(hour=11, end="2200-01-03", name="cron", kwargs={"label": "cron"})(record)
+    scheduler.cron(hour=11, end="2200-01-02", name="cron", kwargs={"label": "cron"})(record)
     scheduler.every(hours=7, start="2200-01-02 12:00", end="2200-01-02 19:00", name="every", args=["every"])(record)
     with Simulation(scheduler, at=datetime(2200, 1, 2, tzinfo=timezone.utc)) as cluster:
         cluster.advance(hours=50)
