@@ -227,9 +227,10 @@ edit(
 )
 
 
-@wrapper("_core.jobs.run_requests:RunRequests.apply", Workday("L1", first=3))
-def run_requests_are_ignored(original, *args):
-    pass
+@wrapper("_core.jobs.run_requests:queue_request", Workday("L1", first=3))
+def requests_of_waiting_callers_are_ignored(original, core, job, request_id, request, now_ms):
+    if request.is_queued:  # Otherwise the evening's repair would never end, and the day would have no journal.
+        original(core, job, request_id, request, now_ms)
 
 
 # Fairness
