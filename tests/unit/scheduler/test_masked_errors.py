@@ -28,7 +28,7 @@ def test_store_has_no_password_of_an_error_its_cause_or_a_log_record():
         [run] = simulation.store.runs("sync")
     for text in (run.error, run.traceback, run.logs[0].message):
         assert "app:***@db" in text
-        assert "Z" not in text
+        assert "Z" not in text.replace(__file__, "")  # The checkout's path can have that letter too.
 
 
 @pytest.mark.slow
