@@ -16,9 +16,10 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any
 
+from leaselib._util.clock import to_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._at import At
-from leaselib.schedules._base import Schedule
+from leaselib.schedules._base import END_MS, MIN_MS, Schedule
 from leaselib.schedules._calendar import FIELDS, split_fields
 from leaselib.schedules._cron import Cron
 from leaselib.schedules._every import UNITS_MS, Every
@@ -46,8 +47,10 @@ def parse_schedule(text: str) -> Schedule:
         ConfigurationError: The text does not describe a built-in schedule.
     """
     if at := _AT.fullmatch(text):
-        with suppress(ValueError):  # Every one-off passes through here, and the general parser is much slower.
-            return At(datetime.fromisoformat(at[1][:-1] + "+00:00"))
+        with suppress(ValueError):  # Every one-off passes through here, and the constructor of `At` is much slower.
+            slot_ms = to_ms(datetime.fromisoformat(at[1][:-1] + "+00:00"))
+            if MIN_MS <= slot_ms < END_MS:
+                return At._of_slot(slot_ms)
     if every := _EVERY.fullmatch(text):
         with suppress(OverflowError):
             interval = timedelta(milliseconds=int(every["count"]) * UNITS_MS[every["unit"]])

@@ -66,3 +66,17 @@ def test_invalid_time_is_refused(when: Any) -> None:
 def test_count_stops_at_a_limit_of_zero() -> None:
     schedule = At(WHEN)
     assert schedule.count_ms(0, schedule.slot_ms, 0) == 0
+
+
+@pytest.mark.parametrize("time", ["0001-01-03T00:00:00Z", "1969-12-31T23:59:59.999Z", "9998-12-31T23:59:59.999Z"])
+def test_stored_time_is_read_as_the_constructor_reads_it(time: str) -> None:
+    stored, given = parse_schedule(f"at {time}"), At(time)
+    assert (stored, stored.describe(), stored.tz) == (given, given.describe(), given.tz)
+
+
+@pytest.mark.parametrize("time", ["0001-01-02T23:59:59.999Z", "2030-02-30T09:00:00Z", "9999-01-01T00:00:00Z"])
+def test_stored_time_is_refused_if_the_constructor_refuses_it(time: str) -> None:
+    with pytest.raises(ConfigurationError):
+        At(time)
+    with pytest.raises(ConfigurationError, match="Cannot read the stored schedule"):
+        parse_schedule(f"at {time}")
