@@ -93,9 +93,8 @@ class Alert(NamedTuple):
     def encode(self) -> str:
         """Return the entry text."""
         fields = self._asdict()
-        if (
-            self.kind == "failed"
-        ):  # 1.2.8 would take a class for a new loss, and repeat the alert that it has just sent.
+        if self.kind == "failed":
+            # Under `losses`, 1.2.8 would take an exception's class for a new loss, and repeat an alert that it sent.
             fields["causes"] = fields.pop("losses")
         return json.dumps(fields)
 
