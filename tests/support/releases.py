@@ -29,7 +29,8 @@ RELEASE_1_2_5 = "d3392ebc"
 RELEASE_1_2_6 = "db5e838e"
 RELEASE_1_2_7 = "b97099fc"
 RELEASE_1_2_8 = "cf6fb35c"
-PREVIOUS_RELEASE = RELEASE_1_2_8
+RELEASE_2_0 = "526ac717"
+PREVIOUS_RELEASE = RELEASE_2_0
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -53,6 +54,7 @@ RELEASES = (
     RELEASE_1_2_6,
     RELEASE_1_2_7,
     RELEASE_1_2_8,
+    RELEASE_2_0,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 MOVED_FOLDERS = [
