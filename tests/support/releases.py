@@ -88,7 +88,8 @@ def _extract_once(commit: str) -> Path:
     target = Path(at_session_end.enter_context(tempfile.TemporaryDirectory(prefix="leaselib-release-")))
     with zipfile.ZipFile(io.BytesIO(output)) as archive:
         archive.extractall(target)
-    _add_current_module_names(target / "leaselib")
+    if not (target / "leaselib" / "_leases").exists():  # From 2.0 on, a release has today's folders.
+        _add_current_module_names(target / "leaselib")
     return target
 
 

@@ -92,18 +92,16 @@ class OwnerCheck:
                 registration = registration_of(instance.report, registrations) if instance.report else None
                 theirs = _FUNCTION.fullmatch(str(registration.fields().get("function"))) if registration else None
                 ours = _FUNCTION.fullmatch(f"crontab.{jobs[name].func.__qualname__}")
-                if ours and theirs and (conflict := _describe_conflict(ours.groupdict(), theirs.groupdict(), instance)):
+                if ours and theirs and (conflict := _describe_conflict(ours.groupdict(), theirs.groupdict())):
                     self._conflict = f"The job {name!r} already runs on instance {instance.name!r} {conflict}"
                     return
         self._compared.update(each.name for each in instances if each.report and not each.report.registering)
 
 
-def _describe_conflict(ours: Mapping[str, str], theirs: Mapping[str, str], instance: Instance) -> str | None:
-    # The function names of 1.2.8 never have the hash of HOME, so a missing hash proves nothing there.
-    publishes_home = instance.version != "1.2.8"
+def _describe_conflict(ours: Mapping[str, str], theirs: Mapping[str, str]) -> str | None:
     if ours["user"] != theirs["user"]:
         difference, setting = f"as the user {theirs['user']!r}", "LOGNAME"
-    elif publishes_home and ours["command"] == theirs["command"] and ours["home"] != theirs["home"]:
+    elif ours["command"] == theirs["command"] and ours["home"] != theirs["home"]:
         difference, setting = "with another HOME", "HOME"
     else:
         return None

@@ -47,7 +47,7 @@ def test_failure_just_before_the_alert_of_another_instance_is_dropped_unless_its
     assert limits.has_been_reported(key, alert, sent_times) == is_dropped
 
 
-def test_saved_alert_keeps_its_classes_where_the_previous_release_does_not_look():
+def test_saved_alert_keeps_its_classes_apart_from_losses():
     alert = Alert("failed", "sync", "sync failed (KeyError)", "", since_ms=1, losses=("sync failed (KeyError)",))
     assert Alert.decode(alert.encode()) == alert
     assert "losses" not in json.loads(alert.encode())
