@@ -86,3 +86,34 @@ def test_nothing_becomes_visible_that_masking_in_turn_hides(seed):
 )
 def test_text_around_a_secret_stays(text, shown):
     assert mask_secrets(text) == shown
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "invite(user=3, reset_password=False): the server answered 451",
+        "connect(password=None, host='db') timed out",
+        "has_password=True\nsecond line",
+        "sftp://files.example.com:22/orders/ann@example.com.csv does not exist",
+        "ftps://10.0.0.7:990/ann@example.com",
+    ],
+)
+def test_text_without_a_secret_stays(text):
+    assert mask_secrets(text) == text
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "invite(reset_password=False, password={})",
+        "password=True{}",
+        "password=None,{}",
+        "password=True {}",
+        "password=false, {}",
+        "sftp://ann:22/{}@files.example.com",
+        "sftp://ann.lee:22#{}@files.example.com",
+        "sftp://ann.lee:{}@files.example.com:22/orders",
+    ],
+)
+def test_secret_that_resembles_harmless_text_is_masked(form):
+    assert SECRET not in mask_secrets(form.format(SECRET))
