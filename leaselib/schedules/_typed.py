@@ -19,11 +19,13 @@ EXAMPLES = "Examples: 'every 5 min', '0 6 * * 1-5', '@daily Europe/Paris'."
 
 
 def parse_interval(text: str) -> Every:
-    """Parse an interval such as `5min` or `every 1h30min`, or raise ConfigurationError."""
+    """Parse an interval such as `5min`, `every hour` or `every 1h30min`, or raise ConfigurationError."""
     try:
         typed = normalize(clean_text(text))
         if typed.lower().startswith("every "):
             typed = typed.partition(" ")[2]
+            if typed.isalpha():
+                typed = f"1 {typed}"
         if is_number(typed):  # An operator who meant minutes would run the job 60 times too often.
             raise ParseError(f"The number {typed} has no unit.")
         interval = parse_duration(typed)

@@ -13,6 +13,7 @@ from leaselib._util.formatting import format_duration
 from leaselib._util.parsing import ParseError, parse_bool, parse_duration, parse_int, parse_number
 from leaselib._util.validation import check_bool, check_int
 from leaselib.cli import _arguments
+from leaselib.schedules._explain import explain_schedule
 from leaselib.schedules._typed import parse_interval, parse_typed_schedule
 
 DURATIONS = {
@@ -165,3 +166,23 @@ def test_mistyped_schedule_gets_examples_that_an_operator_can_type(text):
     with pytest.raises(ConfigurationError, match="Examples: 'every 5 min'") as caught:
         parse_typed_schedule(text)
     assert "=" not in str(caught.value)
+
+
+@pytest.mark.parametrize("option", ["history_size", "max_workers", "max_attempts"])
+def test_whole_number_with_a_comma_gets_only_advice_that_works(option):
+    with pytest.raises(ConfigurationError, match=r"Write 1000, without the comma\.$"):
+        Scheduler("memory://", **{option: "1,000"})
+    Scheduler("memory://", **{option: "1000"})
+
+
+@pytest.mark.parametrize("count", [1, 7])
+@pytest.mark.parametrize("unit", ["seconds", "minutes", "hours", "days", "weeks"])
+def test_interval_is_accepted_as_it_is_explained(unit, count):
+    schedule = Every(**{unit: count})
+    assert parse_typed_schedule(explain_schedule(schedule)) == schedule
+
+
+@pytest.mark.parametrize(("text", "cause"), [("every month", "vary in length"), ("every Monday", "is unknown")])
+def test_word_after_every_must_be_a_unit_of_fixed_length(text, cause):
+    with pytest.raises(ConfigurationError, match=cause):
+        parse_typed_schedule(text)
