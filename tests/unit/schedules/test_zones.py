@@ -5,12 +5,17 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import pytest
+import pytz
 
-from leaselib import ConfigurationError, Cron, Scheduler
+from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
 from leaselib.schedules import _zones
+from leaselib.testing import Simulation
+from tests.support.transfer import export, load
 
 
 @pytest.mark.parametrize("name", ["utc", "Utc", "Z", "gmt", "etc/utc", "+00:00", "UTC+0"])
@@ -94,3 +99,45 @@ def test_nameless_system_zone_is_utc_only_without_a_zone_file(monkeypatch: pytes
     zone_file.touch()
     with pytest.raises(ConfigurationError, match=f"time zone '{str(zone_file)[:20]}.* has no known name"):
         Cron("@daily", "local")
+
+
+USES_OF_A_ZONE = {
+    "Cron": lambda tz: Cron("0 9 * * *", tz),
+    "Every": lambda tz: Every(days=1, tz=tz),
+    "At": lambda tz: At("2090-07-01 09:00", tz),
+    "Scheduler": lambda tz: Scheduler("memory://", tz=tz),
+    "decorator": lambda tz: Scheduler("memory://").cron(hour=9, tz=tz),
+}
+USES_OF_A_TIME = {
+    "At": At,
+    "start": lambda time: Every(hours=1, start=time),
+    "end": lambda time: Cron("0 9 * * *", end=time),
+    "enqueue": lambda time: Scheduler("memory://").enqueue("mail", at=time),
+}
+
+
+@pytest.mark.parametrize("use", USES_OF_A_ZONE.values(), ids=USES_OF_A_ZONE)
+@pytest.mark.parametrize(("name", "place"), [("EST", "America/New_York"), (" MST", "America/Denver")])
+def test_zone_without_daylight_saving_time_is_refused_with_a_place(use, name, place) -> None:
+    with pytest.raises(ConfigurationError, match=place):
+        use(name)
+    use(place)
+
+
+@pytest.mark.parametrize("use", USES_OF_A_TIME.values(), ids=USES_OF_A_TIME)
+def test_pytz_zone_is_refused_as_tzinfo_but_can_localize(use) -> None:
+    berlin = pytz.timezone("Europe/Berlin")
+    with pytest.raises(ConfigurationError, match=r"ZoneInfo\('Europe/Berlin'\).*localize"):
+        use(datetime(2090, 7, 1, 9, tzinfo=berlin))
+    use(berlin.localize(datetime(2090, 7, 1, 9)))
+
+
+@pytest.mark.parametrize("kind", [lambda tz: Cron("0 0 * * *", tz), lambda tz: Every(days=1, tz=tz)])
+def test_job_that_is_stored_in_est_is_still_imported_and_run(kind) -> None:
+    old, scheduler, hours = MemoryStore(), Scheduler("memory://"), []
+    old.put_job("digest", "digest", kind(ZoneInfo("EST")))
+    scheduler.handler("digest")(lambda ctx: hours.append(ctx.slot.hour))
+    with Simulation(scheduler, at=old.now()) as simulation:
+        load(simulation.store, export(old))
+        simulation.advance(days=2)
+    assert set(hours) == {5}

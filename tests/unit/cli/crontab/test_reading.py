@@ -116,6 +116,7 @@ def test_percent_signs(text, expected):
         ("export TOKEN=secret", "Remove `export`"),
         ("TOKEN: secret", "starts with 'TOKEN'"),
         ("CRON_TZ=Paris", "CRON_TZ='Europe/Paris'"),
+        ("CRON_TZ=EST", "America/New_York"),
         ("# leaselib: max_runtim=1", "Did you mean 'max_runtime'"),
         ("# leaselib: around=os.system", "Unknown option"),
         ("# leaselib: max_runtime=soon", "max_runtime must be"),
