@@ -3,10 +3,13 @@
 import re
 from datetime import datetime, timezone
 from urllib.parse import urlencode
+from zoneinfo import ZoneInfo
 
 import pytest
 
 from leaselib import At
+from leaselib._util import timeparse
+from leaselib.dashboard._zones import _CURRENT_NAMES
 from tests.support.dashboard import all_fields, follow, forms_for
 from tests.support.dashboard_site import running_site
 from tests.support.job_records import HOUR, START
@@ -66,6 +69,20 @@ def test_cron_expression_is_in_the_zone_that_the_form_names(site):
         site.submit(site.open(), "reschedule", schedule="0 6 * * *", zone=zone)
         assert site.scheduler.view("bill").schedule == "cron '0 6 * * *' Europe/Paris"
         assert "a cron expression is in Europe/Paris." in site.open().text
+
+
+def test_former_name_of_a_zone_works_on_a_server_that_has_only_the_current_one(site, monkeypatch):
+    monkeypatch.setattr(timeparse, "ZoneInfo", lambda name: ZoneInfo(name.replace("Calcutta", "Unknown")))
+    site.submit(site.open(), "pause", until="17:30", zone="Asia/Calcutta")
+    assert site.scheduler.view("bill").paused.until == START + 12 * HOUR
+    site.submit(site.open(), "reschedule", schedule="0 6 * * *", zone="Asia/Calcutta")
+    assert site.scheduler.view("bill").schedule == "cron '0 6 * * *' Asia/Kolkata"
+
+
+def test_current_name_of_a_zone_has_the_offsets_of_the_former_one():
+    for former, current in _CURRENT_NAMES.items():
+        for time in (datetime(2026, 1, 1), datetime(2026, 7, 1)):
+            assert ZoneInfo(former).utcoffset(time) == ZoneInfo(current).utcoffset(time), former
 
 
 @in_each_zone
