@@ -25,10 +25,9 @@ def create_app(**config):
     return app, app.extensions["leaselib"]
 
 
-@pytest.mark.parametrize("is_set_late", [False, True])
-def test_views_threads_and_commands_share_a_store_in_memory(tmp_path, caplog, is_set_late):
-    app, scheduler = create_app(TESTING=not is_set_late)
-    app.testing = True
+@pytest.mark.parametrize("testing", [False, True])
+def test_views_threads_and_commands_share_a_store_in_memory(tmp_path, caplog, testing):
+    app, scheduler = create_app(TESTING=testing)
     thread = threading.Thread(target=scheduler.enqueue, args=["welcome"])
     thread.start()
     thread.join()
@@ -59,6 +58,14 @@ def test_store_that_a_test_has_chosen_is_kept(tmp_path, caplog, setting, form):
     with closing(scheduler.store), SQLiteStore(tmp_path / "test.db") as chosen:
         assert chosen.get_job(scheduler.enqueue("welcome"))
     assert caplog.messages == []
+
+
+def test_test_url_can_be_set_after_the_store_was_used(tmp_path):
+    app, scheduler = create_app()
+    scheduler.enqueue("early")
+    app.config["LEASELIB_TEST_URL"] = "sqlite:///test.db"
+    with closing(scheduler.store), SQLiteStore(tmp_path / "test.db") as chosen:
+        assert chosen.get_job(scheduler.enqueue("welcome"))
 
 
 def test_memory_as_the_test_url_ends_the_warning(caplog):
@@ -119,3 +126,35 @@ def test_site_that_has_the_plugin_system_of_pytest_keeps_its_store(tmp_path):
     project.run("plugin_host")
     with SQLiteStore(tmp_path / "real.db") as store:
         assert len(store.jobs()) == 1
+
+
+CREATED_FIRST = """
+import sys, unittest, unittest.mock
+from flask import Flask
+from leaselib.integrations.flask import Jobs
+
+app = Flask(__name__)
+app.config["LEASELIB_URL"] = "sqlite:///real.db"
+Jobs(app)
+
+@unittest.mock.patch("smtplib.SMTP")
+def sign_up(_):
+    app.extensions["leaselib"].enqueue("welcome")
+
+class Tests(unittest.TestCase):
+    def test(self):
+        sign_up()
+
+unittest.main() if sys.argv[1:] else sign_up()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.system
+@pytest.mark.parametrize(("arguments", "stored"), [([], 1), (["Tests"], 0)], ids=["script with a mock", "test"])
+def test_application_that_is_created_before_the_runner_starts_needs_no_flag(tmp_path, arguments, stored):
+    project = Project(tmp_path)
+    project.write("shop.py", CREATED_FIRST)
+    project.run("shop", *arguments)
+    with SQLiteStore(tmp_path / "real.db") as store:
+        assert len(store.jobs()) == stored
