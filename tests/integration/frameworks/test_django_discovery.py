@@ -79,6 +79,24 @@ def test_import_of_the_scheduler_decides_whether_tasks_py_is_imported(project):
     assert "['added', 'indented']" in project.run("django", "shell", "-c", list_jobs)
 
 
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"tasks.py": "\ufeff" + JOB.lstrip()},
+        {"tasks/__init__.py": JOB},
+        {"tasks/__init__.py": "from .prices import refresh", "tasks/prices.py": JOB},
+    ],
+    ids=["byte order mark", "package", "module of a package"],
+)
+def test_tasks_is_imported_in_each_form(project, files):
+    for name, source in files.items():
+        project.write(f"shop/{name}", source)
+    project.write("blog/tasks/__init__.py", "from . import posts")
+    project.write("blog/tasks/posts.py", OTHER_QUEUE)
+    list_jobs = "from leaselib.integrations.django import scheduler; print(sorted(scheduler.jobs))"
+    assert "['refresh']" in project.run("django", "shell", "-c", list_jobs)
+
+
 @pytest.mark.parametrize("module", ["tasks", "cron"])
 def test_job_that_only_the_urls_import_gets_a_warning_whose_advice_works(project, module):
     project.write(f"shop/{module}.py", JOB)
