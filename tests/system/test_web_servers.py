@@ -7,8 +7,9 @@ import signal
 import subprocess
 import tempfile
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import Request, urlopen
+from urllib.request import HTTPBasicAuthHandler, HTTPPasswordMgrWithPriorAuth, Request, build_opener, urlopen
 
 import pytest
 import tenacity
@@ -102,7 +103,11 @@ def test_dashboard_serves_pages_and_actions_under_hypercorn_behind_nginx(folder,
     location = pages.example("dashboard.md", "proxy_pass", "nginx").replace(":8000", f":{backend_port}")
     assert f"http://127.0.0.1:{backend_port}/" in location
     (folder / "config").write_text(NGINX_CONFIG.format(port=port, location=location))
+    (folder / "staff.htpasswd").write_text("ann:{PLAIN}sesame\n")
     origin = f"http://127.0.0.1:{port}"
+    passwords = HTTPPasswordMgrWithPriorAuth()
+    passwords.add_password(None, origin, "ann", "sesame", is_authenticated=True)
+    open_as_staff = build_opener(HTTPBasicAuthHandler(passwords)).open
 
     with (
         contextlib.closing(open_store(project.url)) as store,
@@ -111,10 +116,13 @@ def test_dashboard_serves_pages_and_actions_under_hypercorn_behind_nginx(folder,
     ):
         store.put_job("sync", "handler", At("2100-01-01T00:00Z"))
         until(lambda: responds(backend_port) and responds(port), "both servers to respond", 40)
-        with urlopen(Request(f"{origin}/ops/jobs/", method="HEAD")) as response:
+        with pytest.raises(HTTPError, match="401") as refusal:
+            urlopen(f"{origin}/ops/jobs/")
+        refusal.value.close()
+        with open_as_staff(Request(f"{origin}/ops/jobs/", method="HEAD")) as response:
             assert response.status == 200
-        with urlopen(f"{origin}/ops/jobs/job?name=sync") as response:
+        with open_as_staff(f"{origin}/ops/jobs/job?name=sync") as response:
             form = hidden_fields(response.read().decode(), "pause")
-        with urlopen(Request(f"{origin}/ops/jobs/act", urlencode(form).encode(), {"Origin": origin})) as response:
+        with open_as_staff(Request(f"{origin}/ops/jobs/act", urlencode(form).encode(), {"Origin": origin})) as response:
             assert response.url == f"{origin}/ops/jobs/job?name=sync&done=pause"
         assert store.status(["sync"])[0].paused.actor == "ann"
