@@ -59,6 +59,22 @@ def test_each_reply_code_of_a_mail_server_has_a_row(counts):
     assert group_sizes(errors) == counts
 
 
+@pytest.mark.parametrize("count", [1, 20])
+def test_refusals_that_share_a_reply_code_have_a_row_each(count):
+    replies = [
+        "5.7.1 <{}>: Relay access denied",
+        "5.1.1 <{}>: Recipient address rejected",
+        "5.2.1 <{}>: Recipient address rejected",
+        "5.1.1 The recipient's account {} does not exist",
+    ]
+    errors = [
+        describe_error(smtplib.SMTPRecipientsRefused({address: (550, reply.format(address).encode())}))
+        for reply in replies
+        for address in (f"user{number}@example.com" for number in range(count))
+    ]
+    assert group_sizes(errors) == [count] * len(replies)
+
+
 def database_errors(connection):
     """Return twelve errors for each of five causes."""
     connection.execute(
