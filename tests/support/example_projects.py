@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import re
 import shlex
 import shutil
 import urllib.error
@@ -52,10 +53,11 @@ class Example(Project):
         shared, own = (pages.table(f"examples/{page}README.md", "Variable") for page in ("", f"{self.name}/"))
         for name in (*shared, *own, "PYTEST_ADDOPTS"):
             self.environment.pop(name, None)
-        self.environment.update(PORT=str(self.port), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+        self.environment.update(PORT=str(self.port), PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", SECRET_KEY="secret")
         self.environment["PYTHONPATH"] = f"{folder}{os.pathsep}{checkout}"
         self.write("gunicorn.conf.py", "control_socket_disable = True")  # All servers would share its default path.
         self.reminders = {}
+        self._visitor = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
 
     def use_postgres(self, url):
         """Keep the project's tables and its jobs in this database."""
@@ -79,10 +81,13 @@ class Example(Project):
         return self._output_file.read_text()
 
     def request(self, path, form=None, password=""):
+        """Return a response's status and text. A form gets the home page's CSRF token, if that has one."""
+        if form is not None:
+            form = "&".join([form, *map("=".join, re.findall('name="(csrf.*?)" value="(.*?)"', self.request("/")[1]))])
         headers = {"Authorization": b"Basic " + base64.b64encode(f"admin:{password}".encode())} if password else {}
         request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", form and form.encode(), headers)
         try:
-            response = urllib.request.urlopen(request, timeout=30)
+            response = self._visitor.open(request, timeout=30)
         except urllib.error.HTTPError as error:
             response = error
         with response:
@@ -129,10 +134,10 @@ class FlaskExample(Example):
 
     def migrate(self):
         self.run("flask", "db", "migrate")
-        assert len(list(self.folder.glob("migrations/versions/*.py"))) == 2, "an empty migration was generated"
+        assert len(list(self.folder.glob("migrations/versions/*.py"))) == 3, "an empty migration was generated"
         self.append("app.py", "class Tag(db.Model):\n    id = db.Column(db.Integer, primary_key=True)")
         assert "Detected added table 'tag'" in self.run("flask", "db", "migrate")
-        assert "Running upgrade 0002" in self.run("flask", "db", "upgrade")
+        assert "Running upgrade 0003" in self.run("flask", "db", "upgrade")
 
     def flush(self):
         self.run_in_application("db.drop_all(); db.create_all(); assert Reminder.query.count() == 0")
@@ -147,7 +152,7 @@ class FlaskExample(Example):
         )
 
     def run_tests(self):
-        assert "9 passed" in self.run("pytest")
+        assert "10 passed" in self.run("pytest")
 
     def run_in_application(self, code):
         self.write("chore.py", f"from app import *\napp = create_app()\napp.app_context().push()\n{code}")
@@ -172,7 +177,7 @@ class DjangoExample(Example):
     def migrate(self):
         self.append("reminders/models.py", "class Tag(models.Model):\n    id = models.IntegerField(primary_key=True)")
         self.run("manage.py", "makemigrations")
-        assert "0003_tag... OK" in self.run("manage.py", "migrate")
+        assert "0004_tag... OK" in self.run("manage.py", "migrate")
 
     def flush(self):
         self.run("manage.py", "dumpdata", "--output", "data.json")
@@ -184,5 +189,5 @@ class DjangoExample(Example):
         self.run("manage.py", "shell", "-c", "from django.core.cache import cache; assert cache.clear()")
 
     def run_tests(self):
-        assert "Ran 8 tests" in self.run("manage.py", "test")
-        assert "8 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")
+        assert "Ran 9 tests" in self.run("manage.py", "test")
+        assert "9 passed" in self.run("pytest", "-p", "django", "--ds", "website.settings", "reminders/tests.py")

@@ -1,6 +1,7 @@
 """The example projects' export pages show a progress bar and then the result, in a real browser."""
 
 import csv
+import itertools
 import re
 from contextlib import ExitStack, contextmanager
 
@@ -39,7 +40,7 @@ RunContext.progress = report_progress_and_wait
 @pytest.fixture(params=[FlaskExample, DjangoExample], ids=lambda example: example.name)
 def web(request, tmp_path):
     example = request.param(tmp_path / "web")
-    example.environment.update(SECRET_KEY="secret", DATABASE_URL=f"sqlite:///{example.folder}/db.sqlite3")
+    example.environment.update(DATABASE_URL=f"sqlite:///{example.folder}/db.sqlite3")
     return example
 
 
@@ -69,8 +70,10 @@ def worker_machine(web, folder):
 
 
 def add_reminders(page, *texts):
+    page.goto("/")
+    token = {field.get_attribute("name"): field.input_value() for field in page.locator("[type=hidden]").all()}
     for text in texts:
-        assert page.request.post("/reminders", form={"text": text, "seconds": DAY_S}).status == 201
+        assert page.request.post("/reminders", form={**token, "text": text, "seconds": DAY_S}).status == 201
 
 
 def submit_export(page, search=""):
@@ -177,3 +180,23 @@ def test_page_shows_only_exports_and_keeps_polling_in_an_outage(web, browser):
             wait_for(page, "This page will try again")
             page.wait_for_event("load", timeout=PATIENCE_MS)
             wait_for(page, "This page will try again")
+
+
+def test_visitors_reach_only_their_own_work_and_other_sites_create_none(web, browser):
+    with serving(web, browser) as ann, open_page(browser, base_url=f"http://127.0.0.1:{web.port}") as bob:
+        ann.goto("/")
+        ann.get_by_label("Text").fill("Tea")
+        ann.get_by_label("Seconds").fill(str(DAY_S))
+        ann.get_by_role("button", name="Remind me").click()
+        wait_for(ann, "remind:")
+        for path, origin in itertools.product(("/reminders", "/exports"), ("https://other.example", "null")):
+            response = ann.request.post(path, form={"text": "Forged", "seconds": 0}, headers={"Origin": origin})
+            assert response.status == 403, (path, origin)
+
+        with web.process("worker"):
+            submit_export(ann)
+            wait_for(ann, "Reminders exported: 1")
+            submit_export(bob)
+            wait_for(bob, "Reminders exported: 0")
+        for url in (ann.url, f"{ann.url}/reminders.csv"):
+            assert [page.request.get(url).status for page in (ann, bob)] == [200, 404]

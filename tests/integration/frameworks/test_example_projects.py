@@ -36,7 +36,7 @@ def example(request, tmp_path):
 
 @pytest.fixture(params=release_except(["sqlite", "redis", "postgres"], "sqlite"))
 def example_store(request, example):
-    example.environment.update(SECRET_KEY="secret", DASHBOARD_PASSWORD="sesame")
+    example.environment.update(DASHBOARD_PASSWORD="sesame")
     with example.using_store(request.param) as store:
         yield store
 
@@ -48,6 +48,7 @@ def assert_successes_are_logged_once_with_times(example):
 
 def test_example_starts_with_one_command(example):
     command = pages.example(f"examples/{example.name}/README.md", "pip install", "shell").splitlines()[-1]
+    del example.environment["SECRET_KEY"]
     with example.running(command.removeprefix("python ")):
         until(lambda: responds(example.port), "the server", 60)
         example.wait_until_sent(example.remind(0))
@@ -61,7 +62,7 @@ def test_manuals_test_of_a_view_passes(tmp_path):
     example = FlaskExample(tmp_path / "project")
     example.write("conftest.py", pages.example("testing.md", "# conftest.py"))
     example.append("test_app.py", pages.example("testing.md", "# test_app.py"))
-    assert "10 passed" in example.run("pytest")
+    assert "11 passed" in example.run("pytest")
     assert f"starts on {Simulation(Scheduler('memory://')).now.date()}" in pages.read("testing.md")
 
 
@@ -158,7 +159,7 @@ def test_work_is_done_once_through_a_failure_a_deploy_and_a_repair(example, exam
     # At any time of day, one report is due and the next is far off. The retries take seconds instead of minutes.
     report_slot = store.now() - timedelta(hours=2)
     code = (example.folder / example.jobs_file).read_text().replace("hour=4", f"hour={report_slot.hour}")
-    example.write(example.jobs_file, code.replace('delay="1min"', "delay=0.2"))
+    example.write(example.jobs_file, code.replace('tries=10, delay="1min"', "tries=5, delay=0.2"))
 
     def statuses(job):
         return [run.status for run in store.runs(job)]

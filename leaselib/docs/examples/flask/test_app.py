@@ -1,18 +1,23 @@
 from collections.abc import Iterator
 from datetime import date, datetime, timedelta, timezone
+from secrets import token_hex
 from unittest.mock import patch
 
 import pytest
 from app import Export, Reminder, create_app, db, jobs, today
 from flask.testing import FlaskClient
-from sqlalchemy.exc import DisconnectionError
+from sqlalchemy.exc import OperationalError
 
 from leaselib.testing import Simulation
+
+DATABASE_DOWN = OperationalError(None, None, ConnectionError())
 
 
 @pytest.fixture
 def client() -> Iterator[FlaskClient]:
-    app = create_app(TESTING=True, SQLALCHEMY_DATABASE_URI="sqlite://", LEASELIB_URL="memory://")
+    app = create_app(
+        TESTING=True, SQLALCHEMY_DATABASE_URI="sqlite://", LEASELIB_URL="memory://", SECRET_KEY=token_hex()
+    )
     with app.app_context():
         db.create_all()
         yield app.test_client()
@@ -32,7 +37,7 @@ def test_reminder_is_sent_when_due(client: FlaskClient, in_one_transaction: bool
 def test_database_error_is_retried_without_an_alert(client: FlaskClient) -> None:
     with patch("app.mail") as mail, Simulation(jobs.scheduler, "remind", raise_errors=False) as simulation:
         client.post("/reminders", data={"text": "Tea", "seconds": 60})
-        with patch.object(db.session, "scalar", side_effect=DisconnectionError):
+        with patch.object(db.session, "scalar", side_effect=DATABASE_DOWN):
             simulation.advance(seconds=100)
         simulation.advance(minutes=2)
     mail.assert_called_once_with("Reminder", "Tea")
@@ -41,7 +46,7 @@ def test_database_error_is_retried_without_an_alert(client: FlaskClient) -> None
 def test_database_error_after_the_mail_does_not_repeat_it(client: FlaskClient) -> None:
     with patch("app.mail") as mail, Simulation(jobs.scheduler, "remind") as simulation:
         client.post("/reminders", data={"text": "Tea", "seconds": 0})
-        with patch.object(db.session, "execute", side_effect=[DisconnectionError, None]) as update:
+        with patch.object(db.session, "execute", side_effect=[DATABASE_DOWN, None]) as update:
             simulation.advance(minutes=5)
     assert (mail.call_count, update.call_count) == (1, 2)
 
@@ -70,9 +75,9 @@ def test_report_is_sent_after_downtime() -> None:
 
 
 def test_export_page_waits_and_then_offers_the_file(client: FlaskClient) -> None:
-    db.session.add_all([Reminder(id="1", text="Tea"), Reminder(id="2", text="=tea()"), Reminder(id="3", text="Lunch")])
-    db.session.commit()
     with Simulation(jobs.scheduler, "export_reminders") as simulation:
+        for text in ("Tea", "=tea()", "Lunch"):
+            client.post("/reminders", data={"text": text, "seconds": 3600})
         page = client.post("/exports", data={"search": "tea"}).location
         assert "<progress" in client.get(page).text
         assert client.get(f"{page}/reminders.csv").status_code == 404
@@ -82,10 +87,25 @@ def test_export_page_waits_and_then_offers_the_file(client: FlaskClient) -> None
     assert content.splitlines() == ["text,sent_on", "'=tea(),", "Tea,"]
 
 
+def test_customer_sees_nothing_of_another(client: FlaskClient) -> None:
+    def log_in(user: str) -> None:
+        with client.session_transaction() as session:
+            session["user"] = user
+
+    with Simulation(jobs.scheduler, "export_reminders", eager=True):
+        log_in("ann")
+        client.post("/reminders", data={"text": "Tea", "seconds": 3600})
+        page = client.post("/exports").location
+        assert "Reminders exported: 1" in client.get(page).text
+        log_in("bob")
+        assert [client.get(path).status_code for path in (page, f"{page}/reminders.csv")] == [404, 404]
+        assert "Reminders exported: 0" in client.post("/exports", follow_redirects=True).text
+
+
 def test_failed_export_is_shown(client: FlaskClient) -> None:
     with Simulation(jobs.scheduler, "export_reminders", raise_errors=False) as simulation:
         page = client.post("/exports").location
-        with patch.object(db.session, "scalars", side_effect=DisconnectionError):
+        with patch.object(db.session, "scalars", side_effect=DATABASE_DOWN):
             simulation.advance(seconds=5)
         assert "The export failed" in client.get(page).text
 

@@ -2,10 +2,11 @@ import csv
 import io
 import logging
 from datetime import timedelta
+from smtplib import SMTPRecipientsRefused
 
 from django.conf import settings
 from django.core.mail import send_mail
-from django.db import transaction
+from django.db import OperationalError, transaction
 from django.utils import timezone
 
 from leaselib import RunContext
@@ -33,14 +34,22 @@ def nightly_report(ctx: RunContext) -> None:
     mail(f"Report for {day}", f"Reminders sent: {count}")
 
 
+def is_temporary(error: Exception) -> bool:
+    """Return whether an error may go away, as a lost connection or an SMTP code below 500 may."""
+    if isinstance(error, SMTPRecipientsRefused):
+        return all(code < 500 for code, _ in error.recipients.values())
+    return isinstance(error, (OSError, OperationalError)) and getattr(error, "smtp_code", 0) < 500
+
+
 @scheduler.handler(max_runtime="2min", max_workers=4)  # A stuck mail server must not occupy every thread.
 def remind(ctx: RunContext, reminder_id: str) -> None:
-    """Send a reminder. If that fails, try again after 1, 2, 4 and 8 minutes."""
+    """Send a reminder. A temporary error is tried again for eight hours, and any other sends an alert at once."""
     waiting = Reminder.objects.filter(id=reminder_id, sent_on=None)
-    with ctx.retry_later(on=Exception, tries=5, delay="1min"):  # The mail server or the database may be down.
+    with ctx.retry_later(on=is_temporary, tries=10, delay="1min"):
         reminder = waiting.first()
         if reminder is None:  # It has been sent or deleted.
             return
+        ctx.check()
         mail("Reminder", reminder.text)
     for attempt in ctx.retrying(stop=7):  # The mail has gone out, so repeat only this step, for about a minute.
         with attempt, transaction.atomic():  # A failed transaction discards its broken connection.
@@ -54,9 +63,9 @@ def as_cell(text: str) -> str:
 
 
 @scheduler.handler(heartbeat=1, max_runtime="30min")  # Progress reaches the store with each heartbeat.
-def export_reminders(ctx: RunContext, search: str) -> dict[str, object]:
+def export_reminders(ctx: RunContext, owner: str, search: str) -> dict[str, object]:
     """Save a CSV file in the database, where every web server finds it. After a crash, this starts again."""
-    reminders = list(Reminder.objects.filter(text__icontains=search).order_by("text"))
+    reminders = list(Reminder.objects.filter(owner=owner, text__icontains=search).order_by("text"))
     file = io.StringIO()
     writer = csv.writer(file)
     writer.writerow(["text", "sent_on"])

@@ -1,6 +1,7 @@
 from datetime import date, datetime, timedelta
 from unittest.mock import patch
 
+from django.contrib.auth.models import User
 from django.core import mail
 from django.db import OperationalError
 from django.test import TestCase, TransactionTestCase
@@ -56,8 +57,9 @@ class JobTests(TransactionTestCase):
 
 class ExportTests(TestCase):
     def test_page_waits_and_then_offers_the_file(self) -> None:
-        Reminder.objects.bulk_create(Reminder(text=text) for text in ("Tea", "=tea()", "Lunch"))
         with Simulation(scheduler, "export_reminders") as simulation:
+            for text in ("Tea", "=tea()", "Lunch"):
+                self.client.post("/reminders", {"text": text, "seconds": 3600})
             page = self.client.post("/exports", {"search": "tea"}).url
             self.assertContains(self.client.get(page), "<progress")
             assert self.client.get(f"{page}/reminders.csv").status_code == 404
@@ -65,6 +67,16 @@ class ExportTests(TestCase):
             self.assertContains(self.client.get(page), "Reminders exported: 2")
             content = self.client.get(f"{page}/reminders.csv").getvalue().decode("utf-8-sig")
         assert sorted(content.splitlines()) == ["'=tea(),", "Tea,", "text,sent_on"]
+
+    def test_customer_sees_nothing_of_another(self) -> None:
+        with Simulation(scheduler, "export_reminders", eager=True):
+            self.client.force_login(User.objects.create_user("ann"))
+            self.client.post("/reminders", {"text": "Tea", "seconds": 3600})
+            page = self.client.post("/exports").url
+            self.assertContains(self.client.get(page), "Reminders exported: 1")
+            self.client.force_login(User.objects.create_user("bob"))
+            assert [self.client.get(path).status_code for path in (page, f"{page}/reminders.csv")] == [404, 404]
+            self.assertContains(self.client.post("/exports", follow=True), "Reminders exported: 0")
 
     def test_failure_is_shown(self) -> None:
         with Simulation(scheduler, "export_reminders", raise_errors=False) as simulation:

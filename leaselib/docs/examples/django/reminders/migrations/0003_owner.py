@@ -1,0 +1,13 @@
+from django.db import migrations, models
+
+
+class Migration(migrations.Migration):
+    dependencies = (("reminders", "0002_export"),)
+    operations = (
+        migrations.AddField(
+            model_name="reminder",
+            name="owner",
+            field=models.CharField(db_index=True, default="", max_length=64),
+            preserve_default=False,
+        ),
+    )
