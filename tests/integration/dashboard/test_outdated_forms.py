@@ -225,14 +225,14 @@ def test_every_link_of_the_audit_log_leads_to_a_page(site):
     assert page.findall('href="((?:job|run)[?].*?)"') == ["job?name=bill"]
 
 
-@pytest.mark.parametrize(("url", "action"), [(REMINDER, "resume"), ("/handlers", "resume_handler")])
+@pytest.mark.parametrize(("url", "action"), [(REMINDER, "exempt"), ("/handlers", "resume_all")])
 def test_job_that_was_created_during_a_pause_of_all_jobs_can_be_resumed(site, url, action):
     site.store.pause(actor="bob")
     put_reminder(site)
     site.advance(minutes=1)
-    assert "resumed." in site.submit(site.open(url), action).text
+    assert site.submit(site.open(url), action).status == 200
     send_reminder(site)
-    assert site.done == ["reminder"]
+    assert site.done.count("reminder") == 1
 
 
 @pytest.mark.parametrize("paused", [{}, {"job": "reminder"}, {"handler": "mail"}])

@@ -1,0 +1,67 @@
+"""Decide whether all jobs are paused, or only some of them, for `status` and the dashboard.
+
+A pause of all jobs and its resume both write to each job, so either can stop halfway, as when a web server ends the
+request. The action's mark shows that (see `_model.handler_pauses`). An import and release 2.0.0 write no mark, so the
+jobs that have been read are examined too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+from leaselib._leases.records import pause_view
+from leaselib._leases.views import Override
+from leaselib._model.handler_pauses import PausesByHandler
+from leaselib._model.slots import read_schedule
+from leaselib._monitoring.views import JobView
+from leaselib._util.clock import to_ms
+from leaselib._util.formatting import format_iso
+from leaselib._util.suggestions import suggest_command
+from leaselib.schedules import At
+
+
+class PauseOfAllJobs(NamedTuple):
+    """How far a pause of all jobs applies. `pause` is None if it has ended, or if the jobs were imported with it."""
+
+    state: Literal["paused", "partly paused", "partly resumed"]
+    pause: Override | None
+
+    @property
+    def summary(self) -> str:
+        if self.state == "partly paused":
+            return "The pause of all jobs is unfinished, so some jobs may still run"
+        if self.state == "partly resumed":
+            return "Some jobs still wait for a pause of all jobs to end"
+        return "All jobs are paused, including new ones"
+
+    def advise(self) -> str:
+        """Return the command that finishes an unfinished pause, or else the one that ends the pause."""
+        if self.state == "partly paused" and self.pause is not None:
+            until = None if self.pause.until is None else format_iso(self.pause.until)
+            return f"To finish it, use {suggest_command('pause --yes', until=until)}."
+        return f"To end that pause, use {suggest_command('resume')}."
+
+
+def find_pause_of_all_jobs(pauses: PausesByHandler, now_ms: int, jobs: Iterable[JobView] = ()) -> PauseOfAllJobs | None:
+    """Return the state of the pause of all jobs, or None if no job is known to be in one."""
+    hold = pauses.active_hold(now_ms)
+    if hold is None:
+        has_paused_jobs = pauses.unfinished == "resume" or any(job.all_jobs_paused for job in jobs)
+        return PauseOfAllJobs("partly resumed", None) if has_paused_jobs else None
+    has_missed_jobs = pauses.unfinished == "pause" or any(_was_missed(job, pauses, now_ms) for job in jobs)
+    return PauseOfAllJobs("partly paused" if has_missed_jobs else "paused", pause_view(hold))
+
+
+def _was_missed(job: JobView, pauses: PausesByHandler, now_ms: int) -> bool:
+    """Return whether a job still runs during the hold, although it was not exempted.
+
+    The hold stops a stored job by itself. A one-off in code may be newer than the pause, and is then meant to run.
+    """
+    if job.handler is not None or job.paused or job.next is None or isinstance(read_schedule(job.schedule), At):
+        return False
+    hold = pauses.hold_of("", job.name)
+    if hold is None or not hold.is_active(now_ms):
+        return False
+    # Release 2.0.0 exempts a job in code only through its record, which then has a pause that ended during the hold.
+    return job.override_changed_at is None or to_ms(job.override_changed_at) < hold.since_ms
