@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, tzinfo
 
 from leaselib._util.timeparse import parse_time
 from leaselib._util.validation import clean_text
 from leaselib.errors import ConfigurationError
-from leaselib.schedules import At, Schedule
+from leaselib.schedules import At, Cron, Schedule
 from leaselib.schedules._typed import parse_interval, parse_typed_schedule
 
 MIN_CRON_FIELDS = 5
@@ -53,3 +53,12 @@ def parse_schedule_input(text: str, now: datetime, *, is_one_off: bool, zone: st
         f"{typed!r:.100} is a time, but the job repeats. Write {'at ' + typed!r:.110} to run it only once, or give "
         "an interval such as 'every 2h' or a cron expression such as '0 9 * * *'."
     )
+
+
+def with_fallback_zone(schedule: Schedule | str | None, tz: str | tzinfo) -> Schedule | str | None:
+    """Give a cron schedule or expression the zone that applies if neither it nor its job has one."""
+    parsed = schedule
+    if isinstance(schedule, str):
+        with suppress(ConfigurationError):  # The text may be a time, which only `parse_schedule_input` can tell.
+            parsed = parse_typed_schedule(schedule)
+    return parsed._with_default_zone(tz, is_fallback=True) if isinstance(parsed, Cron) else schedule
