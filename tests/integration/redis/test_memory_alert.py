@@ -7,6 +7,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Scheduler, StoredJob, StoreError
+from leaselib._runtime.notifications.alerts.texts import _describe_store_error
 from leaselib.cli import main, run_command
 from leaselib.stores.redis._errors import how_to_free_memory
 from leaselib.testing import Simulation
@@ -84,6 +85,34 @@ def test_each_primary_of_a_cluster_is_read(cluster, connect):
     finally:
         for node in cluster.nodes:
             node.client().config_set("maxmemory", 0)
+
+
+@pytest.mark.parametrize("options", [[], ["--json"]])
+def test_status_says_whether_the_server_is_full(server, store, capsys, options):
+    def warnings():
+        assert main(["status", server.url(), *options]) == 0
+        return capsys.readouterr().err
+
+    Scheduler(store).enqueue("mail")
+    assert warnings() == ""
+    fill(server.client())
+    assert "Once it is full" in warnings()
+    server.client().config_set("maxmemory", 20_000_000)
+    assert f"It is full, so no job can start. {how_to_free_memory()}" in warnings()
+
+
+def test_alert_calls_a_full_server_full_instead_of_unreachable(server, store):
+    scheduler, events = Scheduler(store), []
+    scheduler.every(seconds=0.1, name="sync")(lambda: None)
+    scheduler.on("store_error")(events.append)
+    with scheduler:
+        until(lambda: store.runs("sync"))
+        server.client().config_set("maxmemory", 1)
+        until(lambda: events)
+        server.client().config_set("maxmemory", 0)
+    alert = _describe_store_error(events[0])
+    assert alert.subject == "The job store is full"
+    assert "unreachable" not in alert.summary
 
 
 def test_advice_of_a_full_server_keeps_the_waiting_jobs(server, store):
