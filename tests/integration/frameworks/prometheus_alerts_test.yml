@@ -120,6 +120,24 @@ tests:
           - { labels: '{alertname="LeaselibSchedulerStalled", instance="a"}', value: 1 }
       - { expr: ALERTS, eval_time: 13m, exp_samples: [] }
 
+  - name: a handler that keeps failing alerts at once, once for all instances, and despite a failed scrape
+    interval: 30s
+    input_series:
+      - { series: 'leaselib_handler_failing{job="shop", job_name="mail", instance="a"}', values: "0x3 1x3 stale _ 1x5 0x10" }
+      - { series: 'leaselib_handler_failing{job="shop", job_name="mail", instance="b"}', values: "0x3 1x3 stale" }
+      - { series: 'leaselib_handler_failing{job="shop", job_name="export", instance="a"}', values: "0x30" }
+      - { series: 'leaselib_store_up{job="shop"}', values: "1x30" }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 90s, exp_samples: [] }
+      - expr: count by (alertname, job_name, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: &failing
+          - { labels: '{alertname="LeaselibHandlerFailing", job_name="mail", severity="critical"}', value: 1 }
+      - expr: count by (alertname, job_name, severity) (ALERTS{alertstate="firing"})
+        eval_time: 270s
+        exp_samples: *failing
+      - { expr: ALERTS, eval_time: 8m, exp_samples: [] }
+
   - name: a service whose instances are all down alerts, but a restart or one lost instance does not
     interval: 30s
     input_series:
