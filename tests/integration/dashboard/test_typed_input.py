@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from leaselib import At
+from leaselib import At, Every
 from leaselib._util import timeparse
 from leaselib.dashboard._zones import _CURRENT_NAMES
 from tests.support.dashboard import all_fields, follow, forms_for
@@ -69,6 +69,14 @@ def test_cron_expression_is_in_the_zone_that_the_form_names(site):
         site.submit(site.open(), "reschedule", schedule="0 6 * * *", zone=zone)
         assert site.scheduler.view("bill").schedule == "cron '0 6 * * *' Europe/Paris"
         assert "a cron expression is in Europe/Paris." in site.open().text
+
+
+def test_cron_expression_keeps_the_zone_of_a_daily_interval(site):
+    site.scheduler.put_job("digest", "mail", Every(days=1, tz=NEW_YORK))
+    page = site.open("/job?name=digest")
+    assert f"a cron expression is in {NEW_YORK}." in page.text
+    site.submit(page, "reschedule", schedule="0 6 * * *", zone="Europe/Paris")
+    assert site.scheduler.view("digest").schedule == f"cron '0 6 * * *' {NEW_YORK}"
 
 
 def test_former_name_of_a_zone_works_on_a_server_that_has_only_the_current_one(site, monkeypatch):
