@@ -38,6 +38,7 @@ scheduler.start()
 """
 NGINX_CONFIG = """
 daemon off;
+user www-data;
 pid pid;
 events {{}}
 http {{
