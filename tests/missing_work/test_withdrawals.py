@@ -199,7 +199,7 @@ def caller(store, ending):
         db.engine.dispose()
 
 
-on_each_store = each_store("memory", others=pytest.mark.slow, variants=False)
+on_each_store = each_store("memory", others=pytest.mark.release, variants=False)
 in_memory = pytest.mark.parametrize("store_name", ["memory"])
 withdrawing = pytest.mark.parametrize("method", ["cancel", "delete_job"])
 
@@ -224,6 +224,13 @@ def test_withdrawn_reminder_is_not_called_and_alerts_nobody(site, state, method,
     assert (site.calls, site.problems) == ([], [])
     has_cancelled_run = method == "cancel" and state not in WAITING + ENDED  # It can be rerun by its slot.
     assert site.is_listed == has_cancelled_run
+
+
+@each_store("memory", others=pytest.mark.slow, variants=False)
+@pytest.mark.parametrize(("state", "method"), [("failing", "cancel"), ("dead", "delete_job"), ("failed", "cancel")])
+def test_withdrawal_in_a_transaction_holds_on_each_store(site, state, method):
+    """Run a part of the previous test on every commit."""
+    test_withdrawn_reminder_is_not_called_and_alerts_nobody(site, state, method, "commit")
 
 
 @in_memory

@@ -33,3 +33,14 @@ def test_long_range_caps_only_the_count_of_its_kind():
 
 def test_job_without_open_slots_or_ranges_is_missing_nothing():
     assert not MissingWork(job())
+
+
+@pytest.mark.parametrize("last_minute", range(9))
+def test_work_until_a_time_has_exactly_the_slots_up_to_it(last_minute):
+    work = MissingWork(STATE, OPEN_SLOTS).until(last_minute * M)
+    minutes = [minute for minute in (1, 2, 4, 5, 7) if minute <= last_minute]
+    assert ([slot_ms // M for slot_ms in work.slots()], work.known_count) == (minutes, len(minutes))
+
+
+def test_work_is_cut_without_visiting_each_later_slot():
+    assert list(MissingWork(job(lost=[lost(1, 500_000_000)])).until(2 * M).slots()) == [M, 2 * M]
