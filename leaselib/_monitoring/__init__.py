@@ -6,5 +6,6 @@ wrong with a job, and `fleet_problems` what is wrong with all of them.
 This package uses these terms besides those in the glossary of `docs/architecture.md`:
 
 - A *listing* is a `JobListing`, the object that filters, counts and pages through jobs by way of the store's indexes.
+  The listing of a command that runs once is *thorough*: its searches read every job that they have to.
 - A *sample* is the first jobs that pass a filter. A sample or a count is *capped* if it has stopped at its limit.
 """

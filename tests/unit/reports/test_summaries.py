@@ -48,10 +48,7 @@ def test_handlers_are_summarized_with_or_without_an_instance(records):
 
 @pytest.mark.parametrize("backlogs", [1, 9])
 @pytest.mark.parametrize("interleaved", [False, True])
-def test_handler_without_an_instance_is_found_behind_the_backlogs_of_others(
-    records, monkeypatch, backlogs, interleaved
-):
-    monkeypatch.setattr(listing, "DISCOVERY_SAMPLE", 2)
+def test_handler_without_an_instance_is_found_behind_the_backlogs_of_others(records, backlogs, interleaved):
     for handler in range(backlogs):
         for number in range(25):
             at = START + timedelta(minutes=1 + (number if interleaved else handler))
@@ -61,18 +58,9 @@ def test_handler_without_an_instance_is_found_behind_the_backlogs_of_others(
     assert [summary.due.value for summary in handler_summaries(jobs_of(records))] == [25] * backlogs + [1]
 
 
-def test_search_for_handlers_reads_a_bounded_number_of_overdue_jobs(records, monkeypatch):
-    monkeypatch.setattr(listing, "DISCOVERY_SAMPLE", 2)
-    for number in range(50):
-        records.put(f"job{number}", At(START + HOUR), f"handler{number}")
-    records.set_time(2)
-    assert len(jobs_of(records).known_handlers) == 2 * listing.MAX_DISCOVERY_SAMPLES
-
-
 def test_summaries_say_which_figures_are_capped(records, monkeypatch):
     monkeypatch.setattr(handlers, "COUNT_LIMIT", 2)
-    monkeypatch.setattr(handlers, "SAMPLE_LIMIT", 2)
-    monkeypatch.setattr(listing, "SAMPLE_LIMIT", 2)
+    monkeypatch.setattr(listing, "COUNT_LIMIT", 2)
     for number in range(3):
         records.put(f"job{number}", At(START + HOUR))
         fail(records, f"failed{number}", "Error")
@@ -87,7 +75,7 @@ def test_failures_of_a_handler_are_found_beyond_the_sample(records, monkeypatch)
     for job in ("a", "b", "c", "z"):
         fail(records, job, "Error", handler="bill" if job == "z" else "remind")
     reports = [failure_groups(jobs_of(records), handler=handler) for handler in ("bill", "remind")]
-    assert [(report.groups[0].jobs, report.capped) for report in reports] == [(("z",), False), (("b", "a"), True)]
+    assert [(report.groups[0].jobs, report.capped) for report in reports] == [(("z",), False), (("c", "b", "a"), False)]
 
 
 def test_upcoming_runs_of_all_kinds_come_in_time_order_on_every_page(records):
