@@ -1,0 +1,297 @@
+"""Where Django's transaction meets pauses, waiting tries, a shared SQLite file, and a Django that lacks a private name.
+
+`test_django_enqueue.py` runs this in its own process.
+"""
+
+import logging
+import sys
+from contextlib import closing, contextmanager, suppress
+from datetime import datetime, timedelta, timezone
+from unittest import mock
+
+import django
+import pytest
+from django.conf import settings
+from django.db import connection, connections, transaction
+
+from leaselib import At, Cron, Scheduler, UnknownJobError
+from leaselib._hosts import internals
+from leaselib.testing import Simulation
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
+django.setup()
+
+NOW = datetime.now(timezone.utc).replace(microsecond=0)
+TOMORROW, NEXT_WEEK = At(NOW + timedelta(days=1)), At(NOW + timedelta(days=7))
+ENDINGS = pytest.mark.parametrize("commits", [True, False], ids=["commit", "rollback"])
+
+
+@contextmanager
+def atomic(commits):
+    with transaction.atomic():
+        yield
+        transaction.set_rollback(not commits)
+
+
+@pytest.fixture(autouse=True)
+def new_connection():
+    yield
+    connection.close()
+    connection.settings_dict["OPTIONS"] = {}
+    del connections["default"]
+
+
+@pytest.fixture
+def scheduler():
+    scheduler = Scheduler("memory://")
+    scheduler.sent = []
+    scheduler.is_mail_down = False
+
+    @scheduler.handler(retry_on=OSError, retry_delay="1h")
+    def mail(ctx, is_rejected=False):
+        if is_rejected:
+            raise ValueError("550")
+        if scheduler.is_mail_down:
+            raise OSError("451")
+        scheduler.sent.append(ctx.job)
+
+    return scheduler
+
+
+@pytest.fixture
+def simulation(scheduler):
+    with Simulation(scheduler, at=NOW, raise_errors=False) as simulation:
+        yield simulation
+
+
+# Calls that act at once
+
+
+AT_ONCE = {
+    "pause": lambda scheduler: scheduler.pause("mail"),
+    "resume": lambda scheduler: scheduler.resume("mail"),
+    "run_now": lambda scheduler: scheduler.run_now("mail"),
+    "rerun": lambda scheduler: scheduler.rerun("mail"),
+    "reschedule": lambda scheduler: scheduler.reschedule("mail", NEXT_WEEK),
+    "store.pause": lambda scheduler: scheduler.store.pause("mail"),
+    "store.run_now": lambda scheduler: scheduler.store.run_now("mail"),
+    "store.reschedule": lambda scheduler: scheduler.store.reschedule("mail", NEXT_WEEK),
+}
+
+
+@ENDINGS
+@pytest.mark.parametrize("call", AT_ONCE)
+@pytest.mark.parametrize("withdrawal", ["cancel", "delete_job"])
+@pytest.mark.parametrize("state", ["waiting", "failed"])
+def test_call_on_a_withdrawn_job_raises_and_stores_nothing(scheduler, simulation, state, withdrawal, call, commits):
+    scheduler.put_job("mail", "mail", TOMORROW if state == "waiting" else At(NOW), kwargs={"is_rejected": True})
+    simulation.advance(5)
+    before = scheduler.get_job("mail")
+    with atomic(commits):
+        getattr(scheduler, withdrawal)("mail")
+        with pytest.raises(UnknownJobError, match="This transaction has deleted or cancelled job 'mail'"):
+            AT_ONCE[call](scheduler)
+        assert scheduler.store.get_job("mail") == before
+    assert scheduler.get_job("mail") == (None if commits else before)
+
+
+@pytest.mark.parametrize("withdrawal", ["cancel", "delete_job"])
+def test_store_withdraws_at_once_a_job_whose_deletion_waits(scheduler, withdrawal):
+    scheduler.put_job("mail", "mail", TOMORROW)
+    with atomic(commits=False):
+        scheduler.delete_job("mail")
+        getattr(scheduler.store, withdrawal)("mail")
+    assert scheduler.get_job("mail") is None
+
+
+@pytest.mark.parametrize("is_paused", [True, False])
+def test_changed_job_shows_a_later_pause_or_resume_of_all_jobs(scheduler, is_paused):
+    scheduler.put_job("mail", "mail", TOMORROW)
+    first, second = (scheduler.resume, scheduler.pause) if is_paused else (scheduler.pause, scheduler.resume)
+    first()
+
+    def read():
+        found = [job.name for job in scheduler.find_jobs(state="paused")]
+        return scheduler.get_job("mail").next_run_time, scheduler.view("mail").paused is not None, found
+
+    with transaction.atomic():
+        scheduler.put_job("mail", "mail", NEXT_WEEK)
+        second()
+        before_commit = read()
+    assert before_commit == read()
+    assert before_commit[1:] == (is_paused, ["mail"] if is_paused else [])
+
+
+def test_cancel_spares_a_job_that_has_become_recurring_before_the_commit(scheduler):
+    scheduler.put_job("mail", "mail", TOMORROW)
+    with transaction.atomic():
+        scheduler.cancel("mail")
+        with mock.patch("leaselib.stores._base.write_waiting", return_value=None):  # As another request would.
+            scheduler.store.put_job("mail", "mail", Cron("0 9 * * *"))
+    assert scheduler.get_job("mail") is not None
+
+
+def test_rollback_logs_the_jobs_that_it_withdraws(scheduler, caplog):
+    caplog.set_level(logging.INFO, "leaselib")
+    with atomic(commits=False):
+        outer = scheduler.enqueue("mail")
+        with atomic(commits=False):
+            inner = scheduler.enqueue("mail")
+    assert [(inner in message, outer in message) for message in caplog.messages] == [(True, False), (False, True)]
+
+
+# Waiting tries
+
+
+@pytest.fixture
+def tries(scheduler, simulation):
+    scheduler.is_mail_down = True
+    scheduler.put_jobs([(name, "mail", At(NOW)) for name in "abc"])
+    simulation.advance(5)
+    scheduler.is_mail_down = False
+    assert len(scheduler.waiting_tries()) == 3
+    return scheduler.waiting_tries()
+
+
+@ENDINGS
+def test_tries_are_cancelled_at_the_commit(scheduler, simulation, tries, commits):
+    with atomic(commits):
+        assert tries.cancel() == 3
+        assert (len(scheduler.waiting_tries()), len(list(scheduler.store.find_jobs()))) == (0, 3)
+    simulation.advance("2h")
+    assert sorted(scheduler.sent) == ([] if commits else ["a", "b", "c"])
+    assert [entry.action for entry in scheduler.store.audit_log()] == (["delete"] if commits else [])
+
+
+@ENDINGS
+def test_tries_start_at_the_commit_except_a_deleted_one(scheduler, simulation, tries, commits):
+    with atomic(commits):
+        scheduler.delete_job("a")
+        assert tries.run_now() == 2
+        simulation.advance(5)
+        assert scheduler.sent == []
+    simulation.advance(5)
+    assert sorted(scheduler.sent) == (["b", "c"] if commits else [])
+
+
+# A store in Django's own SQLite file
+
+
+@pytest.fixture(params=["IMMEDIATE", "DEFERRED"] if django.VERSION >= (5, 1) else ["DEFERRED"])
+def sharing(request, tmp_path):
+    options = {"transaction_mode": "IMMEDIATE"} if request.param == "IMMEDIATE" else {}
+    connection.settings_dict.update(NAME=str(tmp_path / "shop.db"), OPTIONS=options)
+    scheduler = Scheduler(f"sqlite:///{tmp_path}/shop.db")
+    with closing(scheduler.store):
+        scheduler.put_job("old", "mail", TOMORROW)
+        connection.cursor().execute("CREATE TABLE orders (id)")
+        yield scheduler
+
+
+def save_row():
+    connection.cursor().execute("INSERT INTO orders VALUES (1)")
+
+
+def describe(scheduler):
+    return {job.name: (job.schedule.when, job.paused) for job in scheduler.find_jobs()}
+
+
+@ENDINGS
+def test_pause_after_a_put_works_on_the_shared_file_and_outlasts_a_rollback(sharing, commits):
+    paused = {"new": (NEXT_WEEK.when, True), "old": (NEXT_WEEK.when, True)}
+    with atomic(commits):
+        save_row()
+        for name in ("old", "new"):
+            sharing.put_job(name, "mail", NEXT_WEEK)
+            sharing.pause(name)
+        sharing.pause(handler="sms")
+        assert describe(sharing) == paused
+    assert describe(sharing) == (paused if commits else {"old": (TOMORROW.when, True)})
+    assert list(sharing.store.paused_handlers()) == ["sms"]
+
+
+def test_rollback_on_the_shared_file_keeps_the_order_of_a_pause_and_a_resume(sharing):
+    with atomic(commits=False):
+        sharing.pause("old")
+        sharing.put_job("old", "mail", NEXT_WEEK)
+        sharing.resume("old")
+    assert describe(sharing) == {"old": (TOMORROW.when, False)}
+
+
+@pytest.mark.parametrize("joins", [False, True], ids=["at once", "connection"])
+def test_savepoint_of_a_pause_does_not_take_an_outer_put_with_it(sharing, joins):
+    with transaction.atomic():
+        save_row()
+        sharing.put_job("new", "mail", NEXT_WEEK)
+        with atomic(commits=False):
+            sharing.pause("new", connection=connection if joins else None)
+    assert describe(sharing)["new"] == (NEXT_WEEK.when, not joins)
+
+
+def test_transaction_that_has_only_read_can_pause_after_another_write(sharing):
+    with transaction.atomic():
+        connection.cursor().execute("SELECT * FROM orders").fetchall()
+        if not connection.settings_dict["OPTIONS"]:
+            sharing.store.probe()
+        sharing.pause("old")
+    assert describe(sharing) == {"old": (TOMORROW.when, True)}
+
+
+# A Django that lacks an undocumented name
+
+
+@contextmanager
+def hidden_from_leaselib(name):
+    def get_attribute(self, attribute):
+        if attribute == name and sys._getframe(1).f_globals["__name__"].startswith("leaselib"):
+            raise AttributeError(name)
+        return object.__getattribute__(self, attribute)
+
+    with (
+        mock.patch.object(type(connections["default"]), "__getattribute__", get_attribute),
+        mock.patch.object(transaction.Atomic, "__getattribute__", get_attribute),
+        mock.patch.object(internals, "_reported", set()),
+    ):
+        yield
+
+
+@ENDINGS
+@pytest.mark.parametrize(
+    "name",
+    [
+        "run_on_commit",
+        "run_and_clear_commit_hooks",
+        "run_commit_hooks_on_set_autocommit_on",
+        "commit_on_exit",
+        "atomic_blocks",
+        "_from_testcase",
+        "rollback",
+        "savepoint_rollback",
+    ],
+)
+def test_each_call_is_written_although_a_name_is_missing(scheduler, simulation, name, commits, caplog):
+    scheduler.put_jobs([(f"old:{action}", "mail", TOMORROW) for action in ("delete", "cancel", "move", "start")])
+    before = describe(scheduler)
+    with hidden_from_leaselib(name), atomic(commits):
+        enqueued = scheduler.enqueue("mail", at=TOMORROW.when)
+        scheduler.put_job("new:delete", "mail", TOMORROW)
+        scheduler.put_jobs([(f"new:{action}", "mail", TOMORROW) for action in ("cancel", "move", "start")])
+        for age in ("old", "new"):
+            scheduler.delete_job(f"{age}:delete")
+            scheduler.cancel(f"{age}:cancel")
+            scheduler.reschedule(f"{age}:move", NEXT_WEEK)
+            scheduler.run_now(f"{age}:start")
+        with suppress(ValueError), transaction.atomic():
+            inner = scheduler.enqueue("mail", at=TOMORROW.when)
+            raise ValueError
+    simulation.advance(5)
+
+    acts_at_once = name == "commit_on_exit"  # Without it, nothing shows that the callbacks will ever be called.
+    if commits or acts_at_once:
+        waiting = {job.name: job.schedule.when for job in scheduler.find_jobs(state="waiting")}
+        assert (waiting.pop(inner, None) is not None) == acts_at_once
+        assert waiting == {enqueued: TOMORROW.when, "old:move": NEXT_WEEK.when, "new:move": NEXT_WEEK.when}
+        assert sorted(scheduler.sent) == ["new:start", "old:start"]
+    else:
+        assert (describe(scheduler), scheduler.sent) == (before, [])
+    assert caplog.text.count("With this version of Django") <= 1
