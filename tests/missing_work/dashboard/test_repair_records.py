@@ -79,7 +79,7 @@ def test_progress_counts_more_calls_than_the_history_keeps(site):
         site.advance(minutes=1)
         start(site, site.submit(site.open(url), REPAIR))
     site.advance(minutes=1)
-    assert f"{len(site.done)} of {len(site.done)} calls no longer needed" in site.open(url).text
+    assert f"{len(site.done)} of {len(site.done)} calls done or dropped" in site.open(url).text
     assert len(site.done) > 120
 
 
