@@ -6,12 +6,16 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, ConfigurationError
-from leaselib._monitoring import waiting_tries
+from leaselib import At, ConfigurationError, Scheduler
+from leaselib._leases.entries import EntryKind
+from leaselib._leases.requests import PutEntry
+from leaselib._monitoring import try_search
+from leaselib._monitoring.listing import JobListing
 from leaselib._reports import waiting_tries as screens
 from leaselib.dashboard._actions import tries as dashboard_actions
 from tests.missing_work.mail_site import MINUTE, OUTAGE, mail_site
 from tests.support.dashboard import fetch, submit_form
+from tests.support.waiting import until
 
 TYPO = "no such user"
 
@@ -63,6 +67,15 @@ def test_every_list_finds_the_tries_behind_other_jobs_in_any_pause(site, pause, 
     assert counts(site) == {5}
 
 
+def test_paused_tries_are_found_although_no_instance_names_their_handler(site):
+    site.scheduler.pause()
+    site.scheduler.stop()
+    (instance,) = site.store.instances()
+    site.store.send_request(PutEntry(EntryKind.INSTANCES, instance.report.entry_name, ""))  # This deletes it.
+    assert site.store.instances() == []
+    assert counts(site) == {5}
+
+
 @pytest.mark.slow
 def test_screens_admit_their_limit_and_the_command_that_they_name_has_none(site, monkeypatch):
     for module in (screens, dashboard_actions):
@@ -77,11 +90,12 @@ def test_screens_admit_their_limit_and_the_command_that_they_name_has_none(site,
     assert site.command("rerun", "--tries", "--dry-run", "--json")["matched"] == 5
 
 
+@pytest.mark.slow
 def test_screens_do_not_read_the_reminders_of_later_days(site):
     site.put_reminders(60, timedelta(days=2))
-    listing = waiting_tries.JobListing(site.store, None, 5)
-    assert screens.tries_by_error(listing).searched == waiting_tries.NEXT_JOBS
-    assert waiting_tries.find_tries(listing, ["mail"]).searched == 65
+    listing = JobListing(site.store, None, 5)
+    assert screens.tries_by_error(listing).searched == try_search.NEXT_JOBS
+    assert try_search.find_tries(listing, "mail").searched == 65
 
 
 STARTS = {
@@ -211,3 +225,25 @@ def test_lists_of_waiting_jobs_tell_tries_from_first_runs(site):
         assert text.count("try 2 of 10") == 5
     assert "waiting for try 2 of 10" in site.page("/upcoming?handler=mail&q=z-mail")
     assert [run["next_try"] for run in site.command("upcoming", "--json")["runs"]] == [None, 2, 2, 2, 2, 2]
+
+
+@pytest.mark.slow
+def test_each_store_finds_starts_and_withdraws_tries_in_a_pause(store):
+    scheduler, sent, errors = Scheduler(store, jitter=0), [], {"z:1": OUTAGE, "z:2": TYPO}
+
+    @scheduler.handler(retry_on=OSError, retry_delay="1h")
+    def mail(ctx):
+        if ctx.job in errors:
+            raise OSError(errors.pop(ctx.job))
+        sent.append(ctx.job)
+
+    scheduler.put_jobs((f"reminder:{number}", "mail", At(store.now() + 30 * MINUTE)) for number in range(45))
+    scheduler.put_jobs((name, "mail", At(store.now())) for name in list(errors))
+    with scheduler:
+        until(lambda: len(scheduler.waiting_tries()) == 2)
+        scheduler.pause()
+        assert scheduler.waiting_tries(error=TYPO).cancel() == 1
+        assert scheduler.waiting_tries().run_now() == 1
+        scheduler.resume()
+        until(lambda: sent)
+    assert (sent, scheduler.get_job("z:2")) == (["z:1"], None)
