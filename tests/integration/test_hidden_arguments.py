@@ -29,7 +29,9 @@ class Site:
         self.leaks = {}
         self.shows_secret = shows_in_sentry
         self.app = Flask("site")
-        self.app.config.update(LEASELIB_URL=store, LEASELIB_AROUND=self.around, LEASELIB_POLL_INTERVAL=0.05)
+        self.app.config.update(
+            LEASELIB_URL=store, LEASELIB_TEST_URL=store, LEASELIB_AROUND=self.around, LEASELIB_POLL_INTERVAL=0.05
+        )
         Jobs(self.app)
         self.scheduler = self.app.extensions["leaselib"]
         self.scheduler.on("start", lambda event: self.look("start"))
