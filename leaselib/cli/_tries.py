@@ -53,7 +53,7 @@ def _list_tries(store: Store, args: argparse.Namespace, prefix: str = "") -> Wai
 
         tries = read_waiting_tries(JobListing(store, None, args.timeout), args.handler, args.error, prefix, show)
     if not args.json:
-        print_waiting_tries(tries.groups)
+        print_waiting_tries(tries.groups, progress={})
         if not tries:
             print_text("No waiting tries found.")
     return tries
