@@ -32,10 +32,6 @@ class Finding:
     advice: str = ""
 
 
-SERVER_IS_FULL = "The server is full."
-"""The sentence by which an error says that the store has refused a write for lack of memory."""
-
-
 class Usage(NamedTuple):
     """The share of a store's capacity that is in use, and a warning if the store is nearly full."""
 
