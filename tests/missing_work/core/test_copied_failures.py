@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib import Every, overview
+from leaselib import At, Every, overview
 from leaselib._leases.metadata import MAX_MISSING_RANGES
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
 from leaselib._missing import edits
@@ -37,6 +37,23 @@ def test_recovered_job_is_indexed_until_a_repair_has_rerun_each_slot_once():
     assert job.reruns == [2, 3, 5]
     assert not is_indexed(job.world)
     job.assert_nothing_needs_a_rerun()
+
+
+@pytest.mark.parametrize("method", ["put_job", "reschedule"])
+def test_repair_does_not_call_a_new_one_off_for_the_failed_slots_of_its_old_schedule(method):
+    job = site_with_failures(2, 4)
+    handler = ["send"] if method == "put_job" else []
+    getattr(job.store, method)("job", *handler, At(from_ms(job.world.store_ms + 5_000)))
+    job.world.advance(10_000)
+    assert (job.queue(), is_indexed(job.world)) == (0, False)
+
+
+def test_slots_that_are_lost_as_a_job_with_copies_becomes_a_one_off_stay_listed():
+    job = site_with_failures(2)
+    job.instance.kill()
+    job.world.advance(2 * MINUTE_MS)
+    job.store.put_job("job", "send", At(from_ms(slot(60))))
+    assert {slot(4), slot(5)} <= set(lost(job.world))
 
 
 def test_job_in_code_gets_no_copies():
