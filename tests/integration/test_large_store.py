@@ -241,7 +241,7 @@ def test_crowd_does_not_change_the_verdict_on_a_job_that_has_recovered(show, kin
         scheduler.put_jobs((f"a:{number}", "bill", soon) for number in range(CROWD))
         assert verdicts() == alone == ([kind == "each slot"] * 4, kind != "each slot")
         report = show(simulation.store, "failures --handler bill")
-        assert ("tenant-7" if kind == "each slot" else "--handler bill` also counts the failures") in report
+        assert ("tenant-7" if kind == "each slot" else "--handler=bill` also counts the failures") in report
 
 
 def test_round_trips_of_the_first_page_and_the_scan_do_not_grow_with_the_store(store, monkeypatch):
