@@ -56,6 +56,12 @@ def test_slots_that_are_lost_as_a_job_with_copies_becomes_a_one_off_stay_listed(
     assert {slot(4), slot(5)} <= set(lost(job.world))
 
 
+def test_failure_in_a_long_outage_does_not_read_the_earlier_ones():
+    job = site_with_failures(*range(2, 12))
+    assert lost(job.world) == list(map(slot, range(2, 12)))
+    assert len(job.world.sent("get")) <= 10
+
+
 def test_job_in_code_gets_no_copies():
     assert not is_indexed(site_with_failures(2, kind="code").world)
 

@@ -68,7 +68,7 @@ def test_failing_reruns_do_not_keep_other_slots_waiting(kind):
     for _ in range(2):
         assert queue_reruns(world) == 40
         world.advance(2 * MINUTE_MS)
-    assert lost(world) == failing
+    assert lost(world) == (broken if kind == "stored" else failing)  # A stored job's ranges have its failed slot too.
 
 
 @both_kinds
