@@ -24,6 +24,7 @@ import bench_finished
 import bench_peers
 import bench_requests
 import bench_rolling
+import bench_starts
 import bench_writes
 from bench_idle import idle_table
 from bench_scaling import scaling_table
@@ -142,6 +143,10 @@ def requests(servers: Servers, options: argparse.Namespace) -> str:
     return bench_requests.requests_tables({kind: servers[kind] for kind in bench_requests.KINDS}, options.rounds)
 
 
+def starts(servers: Servers, options: argparse.Namespace) -> str:
+    return bench_starts.starts_table({kind: servers[kind] for kind in bench_starts.KINDS}, options.rounds)
+
+
 def commit(servers: Servers, options: argparse.Namespace) -> str:
     return bench_commit.commit_table({kind: servers[kind] for kind in bench_commit.KINDS}, options.rounds)
 
@@ -170,6 +175,7 @@ PARTS = {
     "scheduled": Part(scheduled, PEER_PACKAGES),
     "one-offs": Part(one_offs, ["huey", "procrastinate"]),
     "requests": Part(requests, bench_requests.PEERS),
+    "starts": Part(starts, bench_starts.PACKAGES),
     "commit": Part(commit, bench_commit.PACKAGES),
     "writes": Part(lambda servers, options: bench_writes.writes_table(servers, options.rounds), bench_writes.PACKAGES),
     "instances": Part(instances),
