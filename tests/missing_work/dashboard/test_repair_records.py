@@ -8,7 +8,7 @@ from leaselib import At
 from leaselib._leases.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._monitoring import listing
-from leaselib._operations.repair.record import RECORD_KINDS
+from leaselib._operations.repair.record import RECORD_KINDS, Repair
 from leaselib._operations.selection import Selection
 from leaselib._runtime.housekeeping.overdue import find_overdue
 from tests.support.dashboard import forms_for, submit_form
@@ -168,6 +168,16 @@ def test_only_the_first_scan_of_an_hour_reads_the_records(site):
             assert list(find_overdue(site.store, lambda: True)) == []
         reads.append(any(ListEntries(EntryKind.REPAIRS) in call.args[0] for call in send_batch.call_args_list))
     assert reads == [True, False, True, False]
+
+
+@pytest.mark.parametrize(("large_from", "reads"), [(len(DOWN), 3), (len(DOWN) - 1, 1)])
+def test_open_page_reads_the_record_for_each_refresh_only_if_it_is_small(site, monkeypatch, large_from, reads):
+    fail_mails(site)
+    url = start(site, plan_of(site, ROW_OF_DOWN))
+    monkeypatch.setattr("leaselib.dashboard._queries.SAMPLE_LIMIT", large_from)
+    with mock.patch.object(Repair, "load", wraps=Repair.load) as load:
+        assert {site.open(url).status for _ in range(3)} == {200}
+    assert load.call_count == reads
 
 
 def test_plan_that_is_no_longer_kept_must_be_confirmed_again(site):
