@@ -7,7 +7,6 @@ requests that change the same jobs could deadlock.
 
 from __future__ import annotations
 
-from functools import cached_property
 from typing import Any
 
 from leaselib._hosts.commit_callbacks import Transaction
@@ -18,50 +17,61 @@ from leaselib.errors import ConfigurationError
 
 
 class Route:
-    """The transactions that concern one call, given its arguments `connection` and `using`."""
+    """The transactions that concern one call, given its arguments `connection` and `using`.
+
+    Attributes:
+        connection: The caller's connection, if any.
+        is_direct: Whether this thread has no transaction to follow or join, which is the common case.
+        atomic: Django's connection for this call, if that is inside `atomic()`.
+        is_in_test_case: Whether that block is in a `TestCase`.
+        joinable: `atomic`, if its transaction is a real one in the store's own database.
+    """
+
+    atomic: Any | None = None
+    is_in_test_case = False
+    joinable: Any | None = None
 
     def __init__(self, store: Storage, connection: Any, using: str | None) -> None:
         if connection is not None and using is not None:
             raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")
         self.connection = connection
+        self.is_direct = not journal.is_in_transaction()
         self._store = store
         self._using = None if using is None else transactions.check_alias(using)
+        self._followed: Transaction | None = None
+        self._may_need_using = False
+        if not self.is_direct:
+            self._find_transactions()
 
-    @cached_property
-    def atomic(self) -> Any | None:
-        """Django's connection for this call, if that is inside `atomic()`."""
+    def _find_transactions(self) -> None:
         if self.connection is not None:
-            return transactions.atomic_connection(transactions.alias_of(self.connection))
-        return hosts.followed_connection(self._store, self._using)
+            self.atomic = transactions.atomic_connection(transactions.alias_of(self.connection))
+        else:
+            self.atomic = hosts.followed_connection(self._store, self._using)
+            self._may_need_using = self._using is None
+        if self.atomic is None:
+            if self.connection is None and self._using is None:
+                self._followed = hosts.followed_session()
+            return
+        self.is_in_test_case = transactions.is_in_test_case(self.atomic)
+        if not self.is_in_test_case and self._store._can_join_transaction_of(self.atomic):
+            self.joinable = self.atomic
+        if self.connection is None and transactions.will_commit(self.atomic):
+            self._followed = transactions.Atomic(self.atomic)
 
-    @cached_property
-    def is_in_test_case(self) -> bool:
-        return self.atomic is not None and transactions.is_in_test_case(self.atomic)
+    def follow(self) -> Transaction | None:
+        """Return the transaction for whose commit this call waits, if any. Warn of others that it does not wait for."""
+        if self._may_need_using:
+            self._may_need_using = False
+            hosts.warn_about_other_databases(self.atomic)
+        return self._followed
 
-    @cached_property
-    def joinable(self) -> Any | None:
-        """Django's connection, if its transaction is a real one in the store's own database."""
-        if self.atomic is None or self.is_in_test_case:
-            return None
-        return self.atomic if self._store._can_join_transaction_of(self.atomic) else None
-
-    @cached_property
+    @property
     def reader(self) -> Any | None:
         """The connection to read on. Django's sees the transaction's own writes, and a pool may have no other."""
         if self.joinable is None or transactions.lacks_sqlite_write_lock(self.joinable):
             return None
         return self.joinable
-
-    @cached_property
-    def followed(self) -> Transaction | None:
-        """The transaction for whose commit this call waits, if any."""
-        if self.connection is not None:
-            return None
-        if self._using is None:
-            hosts.warn_about_other_databases(self.atomic)
-        if self.atomic is not None:
-            return transactions.Atomic(self.atomic) if transactions.will_commit(self.atomic) else None
-        return hosts.followed_session() if self._using is None else None
 
     @property
     def hides_changes(self) -> bool:
@@ -73,9 +83,11 @@ class Route:
 
         A job stays with the transaction that has changed it, or a later change could overtake an earlier one.
         """
+        if self.is_direct:
+            return None
         callback, _ = journal.last_change(self._store, name)
         if isinstance(callback, journal.Joined):
             return None
         if isinstance(callback, journal.Call) and callback.commit is None:
             return callback.transaction
-        return self.followed
+        return self.follow()
