@@ -141,6 +141,15 @@ def test_mark_stops_counting_when_a_release_that_ignores_it_changes_the_hold(fil
     assert filled.paused_handlers() == {}
 
 
+@pytest.mark.parametrize("action", ["pause", "resume"])
+def test_own_pause_that_begins_during_an_action_on_all_jobs_is_kept(filled, action):
+    filled.pause(until=timedelta(hours=2))
+    with before_write_to(filled, "b", lambda: filled.pause("b", until=timedelta(hours=1))):
+        getattr(filled, action)()
+    filled.resume()
+    assert [job.name for job in overview(filled) if job.paused] == ["b"]
+
+
 def test_resume_without_a_pause_writes_nothing(filled):
     assert filled.resume() == []
     assert filled.list_entries(EntryKind.HANDLER_PAUSES) == []
