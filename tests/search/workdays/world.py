@@ -202,7 +202,7 @@ class World:
             self.log("hold", pause=_times(json.loads(text)[:2]), only_job=None, only_handler=None)
         elif not name.startswith(HOLD_ENTRY):
             self.log("handler_pause", handler=name, pause=_times(json.loads(text)[:2]))
-        elif text:  # A new hold deletes the releases, with an empty text.
+        elif text and name != f"{HOLD_ENTRY} unfinished":  # An empty text deletes a release. The mark pauses nothing.
             release = json.loads(text)
             ended = _times([release["at_ms"]] * 2)
             self.log("hold", pause=ended, only_job=release["job"], only_handler=release["handler"])
