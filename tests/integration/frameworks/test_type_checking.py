@@ -11,6 +11,7 @@ from tests.support.programs import PROJECT_ROOT
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 PROGRAM = """
+from collections.abc import Callable
 from leaselib import Event, Every, RunContext, Scheduler
 from leaselib.integrations.django import scheduler as django_scheduler
 from leaselib.integrations.flask import Jobs
@@ -48,6 +49,45 @@ scheduler.view(None)
 scheduler.put_job("export:42", "export", Every(60), timeout=2)
 Simulation(scheduler, export, "sync")
 
+@scheduler.handler
+def send(user: int, lang: str = "en") -> bool:
+    return True
+
+@jobs.handler(max_runtime=60)
+def remind(ctx: RunContext, user: int) -> None: ...
+
+@django_scheduler.handler("renamed")
+def bill(run: RunContext, user: int) -> None: ...
+
+@scheduler.handler
+def render(context: dict[str, int]) -> None: ...
+
+@scheduler.handler
+def late(user: int, ctx: RunContext) -> None: ...
+
+@scheduler.handler
+def anything(value: object) -> None: ...
+
+name = send.enqueue(42, lang="de")
+name = send.using(delay="10min").using(max_late=60).enqueue(user=42)
+print(remind.enqueue(42), remind.using(jitter=0).enqueue(42), bill.enqueue(42), render.enqueue({}), late.enqueue(42))
+print(anything.enqueue(42), export.enqueue(42), send.__name__)
+is_sent: bool = send(42)
+callback: Callable[[int], bool] = send
+mixed: list[Callable[..., object]] = [send, sync]
+scheduler.add(send, Every(60), args=[42])
+
+send.enqueue("42")  # mistake
+send.enqueue()  # mistake
+send.enqueue(42, delay=60)  # mistake
+send.enqueue(42).state  # mistake
+send.using(countdown=60)  # mistake
+send.using(delay=60).enqueue(42, lang=1)  # mistake
+remind.enqueue("42")  # mistake
+remind.using(delay=60).enqueue()  # mistake
+remind(42)  # mistake
+bill.enqueue("42")  # mistake
+render.enqueue()  # mistake
 export("42")  # mistake
 jobs.handler(max_runtim=60)  # mistake
 scheduler.enqueue(export, user=42)  # mistake
