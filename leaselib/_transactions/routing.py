@@ -1,8 +1,8 @@
 """Decide where one call of a scheduler writes: in the store at once, on the caller's connection, or after a commit.
 
-A job *joins* a transaction if it is written on that transaction's connection. Only `enqueue` does that by itself. Other
-callers know any other job's name, and a join locks the job until the commit. That would block its heartbeats, and two
-requests that change the same jobs could deadlock.
+A job *joins* a transaction if it is written on that transaction's connection. That locks the job until the commit.
+Only `enqueue` joins by itself, because nobody else can use its new name. Locking an existing job would block its
+heartbeats, and two requests that change the same jobs could deadlock.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Route:
         return self.joinable
 
     @property
-    def hides_changes(self) -> bool:
+    def has_unknown_changes(self) -> bool:
         """Whether the transaction's earlier changes are unknown, because Django does not show its callbacks."""
         return self.atomic is not None and transactions.commit_callbacks(self.atomic) is None
 
