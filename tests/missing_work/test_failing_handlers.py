@@ -158,3 +158,13 @@ def test_banner_keeps_an_error_as_text_and_shows_only_what_the_viewer_may_see_an
     assert "Handler mail keeps failing" in page.text
     assert "OSError" not in page.text
     assert forms_for(page, "start_tries") == []
+
+
+@pytest.mark.parametrize(("prefix", "is_reported"), [("z-mail:", True), ("reminder:", False)])
+def test_only_jobs_that_are_exempt_from_a_pause_of_all_jobs_count_during_it(site, prefix, is_reported):
+    site.traffic(8)
+    site.scheduler.pause()
+    site.command("resume", "--handler", "mail", "--prefix", prefix)
+    site.traffic(6)
+    assert site.is_reported_as_failing() is is_reported
+    assert [subject for _, subject, _ in site.alerts] == ["mail keeps failing"] * is_reported
