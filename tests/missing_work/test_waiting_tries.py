@@ -247,3 +247,12 @@ def test_each_store_finds_starts_and_withdraws_tries_in_a_pause(store):
         scheduler.resume()
         until(lambda: sent)
     assert (sent, scheduler.get_job("z:2")) == (["z:1"], None)
+
+
+@pytest.mark.parametrize("value", ["anna452@example.com", "id 8a452f", "after 14520 ms"])
+def test_code_does_not_withdraw_a_mail_whose_error_has_those_digits_in_a_value(site, value):
+    (spared,) = site.enqueue(error=f"(421, b'busy: {value}')")
+    (full,) = site.enqueue(error="(452, b'mailbox full')")
+    site.simulation.advance(minutes=1)
+    assert site.command("cancel", "--tries", "--error", "452", "--yes", "--json")["deleted"] == 1
+    assert [site.scheduler.get_job(name) is None for name in (spared, full)] == [False, True]
