@@ -142,3 +142,14 @@ def test_pages_count_and_promise_only_what_a_pause_of_all_jobs_holds(site):
     assert "tried" not in page.text
     assert page.text.count("when resumed") == 2  # The finished one-off in code has no run to come.
     assert "this run starts anyway" in forms_for(site.open(), "run")[0]
+
+
+def test_resume_of_a_prefix_says_that_it_exempts_new_jobs_and_how_to_undo_that(site, command):
+    site.store.put_job("digest:old", "mail", Every(minutes=10))
+    command("pause", "--prefix", "digest:", "--yes")
+    site.store.pause()
+    assert "now exempt from the pause of all jobs" in flat(command("resume", "--prefix", "digest:").out)
+    site.store.put_job("digest:new", "mail", Every(minutes=10))
+    assert not site.scheduler.view("digest:new").paused
+    site.store.pause()
+    assert site.scheduler.view("digest:new").paused
