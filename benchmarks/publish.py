@@ -19,8 +19,10 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import bench_calls
 import bench_commit
 import bench_finished
+import bench_hosted
 import bench_peers
 import bench_requests
 import bench_rolling
@@ -139,6 +141,14 @@ def one_offs(servers: Servers, options: argparse.Namespace) -> str:
     return bench_peers.one_off_table(results)
 
 
+def hosted(servers: Servers, options: argparse.Namespace) -> str:
+    return bench_hosted.hosted_table({kind: servers[kind] for kind in bench_hosted.KINDS}, options.rounds)
+
+
+def calls(servers: Servers, options: argparse.Namespace) -> str:
+    return bench_calls.calls_table({kind: servers[kind] for kind in bench_calls.KINDS}, options.rounds)
+
+
 def requests(servers: Servers, options: argparse.Namespace) -> str:
     return bench_requests.requests_tables({kind: servers[kind] for kind in bench_requests.KINDS}, options.rounds)
 
@@ -174,6 +184,8 @@ PARTS = {
     "idle": Part(lambda servers, options: idle_table(), [*LIBRARIES["apscheduler"].packages, "huey"]),
     "scheduled": Part(scheduled, PEER_PACKAGES),
     "one-offs": Part(one_offs, ["huey", "procrastinate"]),
+    "hosted": Part(hosted, bench_hosted.PACKAGES),
+    "calls": Part(calls),
     "requests": Part(requests, bench_requests.PEERS),
     "starts": Part(starts, bench_starts.PACKAGES),
     "commit": Part(commit, bench_commit.PACKAGES),

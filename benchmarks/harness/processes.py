@@ -65,11 +65,22 @@ def cpu_s(leaders: list[int]) -> float:
 
 @contextlib.contextmanager
 def running(
-    programs: tuple[Program, ...], kind: str, url: str, jobs: int, runs: Path, source: Path = PROJECT
+    programs: tuple[Program, ...],
+    kind: str,
+    url: str,
+    jobs: int,
+    runs: Path,
+    source: Path = PROJECT,
+    preload: Path | None = None,
 ) -> Iterator[list[int]]:
-    """Run one instance of a library, and yield the ids of its processes. Each is a session leader."""
+    """Run one instance of a library, and yield the ids of its processes. Each is a session leader.
+
+    `preload` is a shared library whose functions replace those of the C library.
+    """
     code = "from harness import libraries; libraries.main()"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(BENCHMARKS), str(source)]), RUNS_FILE: str(runs)}
+    if preload is not None:
+        environment["LD_PRELOAD"] = str(preload)
     runs.touch()
     processes = []
     try:
