@@ -3,6 +3,7 @@ import io
 import logging
 from datetime import timedelta
 from smtplib import SMTPRecipientsRefused
+from uuid import UUID
 
 from django.conf import settings
 from django.core.mail import send_mail
@@ -42,7 +43,7 @@ def is_temporary(error: Exception) -> bool:
 
 
 @scheduler.handler(max_runtime="2min", max_workers=4)  # A stuck mail server must not occupy every thread.
-def remind(ctx: RunContext, reminder_id: str) -> None:
+def remind(ctx: RunContext, reminder_id: UUID) -> None:
     """Send a reminder. A temporary error is tried again for eight hours, and any other sends an alert at once."""
     waiting = Reminder.objects.filter(id=reminder_id, sent_on=None)
     with ctx.retry_later(on=is_temporary, tries=10, delay="1min"):
