@@ -85,8 +85,9 @@ def test_import_of_the_scheduler_decides_whether_tasks_py_is_imported(project):
         {"tasks.py": "\ufeff" + JOB.lstrip()},
         {"tasks/__init__.py": JOB},
         {"tasks/__init__.py": "from .prices import refresh", "tasks/prices.py": JOB},
+        {"tasks/__init__.py": "", "tasks/prices.py": JOB, "tasks/tests.py": f"{JOB}\nraise SystemExit"},
     ],
-    ids=["byte order mark", "package", "module of a package"],
+    ids=["byte order mark", "package", "module of a package", "module that its package does not import"],
 )
 def test_tasks_is_imported_in_each_form(project, files):
     for name, source in files.items():
