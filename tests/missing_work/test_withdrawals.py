@@ -234,14 +234,37 @@ def test_withdrawal_in_a_transaction_holds_on_each_store(site, state, method):
 
 
 @in_memory
-@pytest.mark.parametrize(
-    ("method", "state"),
-    [*(("delete_job", state) for state in STATES), *(("cancel", state) for state in WAITING + ENDED)],
-)
+@withdrawing
+@pytest.mark.parametrize("state", STATES)
 def test_withdrawal_that_is_rolled_back_changes_nothing(site, state, method):
     site.enter(state)
     with caller(site.world.store, "rollback") as view:
         getattr(view, method)("job")
+    site.restart_and_repair()
+    assert site.calls == ["old"]
+
+
+@in_memory
+@pytest.mark.parametrize("ending", ["commit", "rollback"])
+def test_cancel_in_a_transaction_stops_a_call_only_at_the_commit(site, ending):
+    site.enter("running")
+    with caller(site.world.store, ending) as view:
+        assert [run.job for run in view.cancel("job")] == ["job"]
+        site.world.advance(3_000)
+        assert site.world.store.runs("job")[0].status == "running"
+    site.world.advance(3_000)
+    assert site.world.store.runs("job")[0].status == ("failed" if ending == "commit" else "running")
+
+
+@in_memory
+def test_reminder_that_a_transaction_cancels_and_puts_back_is_sent_although_it_has_crashed_meanwhile(site):
+    site.enter("waiting")
+    with caller(site.world.store, "commit") as view:
+        view.cancel("job")
+        view.put_job("job", "send", site.time)
+        site.call(ENDLESS)
+        site.instance.kill()
+    site.calls.clear()
     site.restart_and_repair()
     assert site.calls == ["old"]
 
