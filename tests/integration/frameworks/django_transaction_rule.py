@@ -225,6 +225,7 @@ def test_savepoint_of_a_pause_does_not_take_an_outer_put_with_it(sharing, joins)
         sharing.put_job("new", "mail", NEXT_WEEK)
         with atomic(commits=False):
             sharing.pause("new", connection=connection if joins else None)
+            assert describe(sharing)["new"] == (NEXT_WEEK.when, True)
     assert describe(sharing)["new"] == (NEXT_WEEK.when, not joins)
 
 
