@@ -64,7 +64,7 @@ def test_paused_job_stays_paused(old, convert):
     assert convert().paused
 
 
-@pytest.mark.parametrize(("user", "weekday"), [(42, 0), (START, "mon")], ids=["numbered weekday", "not JSON"])
+@pytest.mark.parametrize(("user", "weekday"), [(42, 0), ({42}, "mon")], ids=["numbered weekday", "a set"])
 def test_job_that_cannot_be_converted_raises(old, convert, user, weekday):
     old.add_job(remind, "cron", id="remind:42", args=[user], day_of_week=weekday)
     with pytest.raises(ConfigurationError):
