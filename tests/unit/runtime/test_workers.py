@@ -7,8 +7,10 @@ from unittest import mock
 
 import pytest
 
-from leaselib import At, Every, MemoryStore, Scheduler
+from leaselib import At, Every, MemoryStore, Scheduler, StoredJob
 from leaselib._core import Timing
+from leaselib._leases.requests import Finish
+from leaselib._runtime import workers
 from tests.support.runtime import WAIT_S, refuse_threads, run_once, started, thread_names
 from tests.support.waiting import until
 
@@ -103,3 +105,48 @@ def test_stop_gives_up_an_attempt_that_gets_no_thread_at_interpreter_shutdown(mo
         until(app.engine.attempts)
         assert app.scheduler.stop()
     assert "Keep the main thread alive" in caplog.text
+
+
+def pretend_round_trips(monkeypatch, round_trip_ms):
+    """Let the pause after a batch depend on this time, however fast the store is."""
+    pause = workers.Workers.wait_for_quick_runs
+    monkeypatch.setattr(workers.Workers, "wait_for_quick_runs", lambda self, _: pause(self, round_trip_ms))
+    monkeypatch.setattr(workers, "MAX_END_WAIT_MS", round_trip_ms)
+
+
+def test_quick_runs_that_started_together_end_in_one_batch_to_a_distant_store(monkeypatch):
+    class CountingStore(MemoryStore):
+        def execute(self, requests, timeout):
+            if count := sum(isinstance(request, Finish) for request in requests):
+                outcomes_per_batch.append(count)
+            return super().execute(requests, timeout)
+
+    outcomes_per_batch = []
+    pretend_round_trips(monkeypatch, 4_000 * round(WAIT_S))
+    with started(CountingStore(), max_workers=3, jitter=0) as app:
+        app.scheduler.handler("work")(lambda ctx, seconds: ctx.sleep(seconds))
+        app.scheduler.enqueue("work", kwargs={"seconds": 0})
+        app.wait("success")
+        now = At(datetime.now(timezone.utc))
+        app.scheduler.put_jobs(StoredJob(f"job{n}", "work", now, {"seconds": n % 3 / 200}) for n in range(6))
+        app.wait("success", count=7)
+    assert outcomes_per_batch == [1, 3, 3]
+
+
+@pytest.mark.parametrize(
+    ("earlier_run_s", "round_trip_ms"),
+    [(None, 4_000 * round(WAIT_S)), (0, 40)],
+    ids=["no run of the handler has ended", "its last run was quick"],
+)
+def test_long_run_holds_up_no_other_handler(earlier_run_s, round_trip_ms, monkeypatch):
+    pretend_round_trips(monkeypatch, round_trip_ms)
+    with started(max_workers=2, jitter=0) as app:
+        app.scheduler.handler("sleep")(lambda ctx, seconds: ctx.sleep(seconds))
+        app.scheduler.handler("other")(lambda: None)
+        if earlier_run_s is not None:
+            app.scheduler.enqueue("sleep", kwargs={"seconds": earlier_run_s})
+            app.wait("success")
+        long_job = app.scheduler.enqueue("sleep", kwargs={"seconds": 4 * WAIT_S})
+        until(lambda: long_job in [event.job for event in app.named("start")])
+        other_job = app.scheduler.enqueue("other")
+        until(lambda: other_job in [event.job for event in app.named("success")])
