@@ -196,6 +196,7 @@ def test_older_job_that_is_stored_during_a_backlog_starts_next(obstacle, monkeyp
     in_code = []
     if obstacle == "full queue":
         monkeypatch.setattr(shared_state, "MAX_WAITING_JOBS", 2)
+        monkeypatch.setattr(shared_state, "MAX_EARLY_JOBS", 0)
     else:
         monkeypatch.setattr(due_scan, "PAGE_SIZE", 2)
         in_code = [without_catch_up("job2"), without_catch_up("job3")]  # These hide the stored jobs of their names.
