@@ -27,6 +27,7 @@ class Status(IntEnum):
     CANNOT_RUN = auto()
     FAILED = auto()
     NEEDS_A_RERUN = auto()
+    IN_DOUBT = auto()
     NO_INSTANCE = auto()
     INSTANCES_DISAGREE = auto()
     CANCELLING = auto()
@@ -124,6 +125,8 @@ def _missing_work(job: JobView, now: datetime) -> Iterator[Problem]:
     if job.failed and not job.removed:
         has_call_to_come = bool(job.queued_reruns or job.unfinished)
         yield Problem(Status.FAILED, is_being_repaired=has_call_to_come and not job.needs_rerun)
+    if job._hold:
+        yield Problem(Status.IN_DOUBT, "waits for the review of a restore", remedies.advise_review())
     if job.needs_rerun:
         yield Problem(Status.NEEDS_A_RERUN if advice_for(job, now) == "rerun" else Status.MISSING_WORK)
 
