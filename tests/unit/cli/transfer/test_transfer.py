@@ -12,6 +12,7 @@ from leaselib._leases.requests import DeleteExpiredJob, Heartbeat, Release, Upda
 from leaselib._leases.run_input import RunInput
 from leaselib._missing.work import MissingWork
 from leaselib._model import run_requests
+from leaselib._model.withdrawals import calling_run
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._util.clock import from_ms, to_ms
@@ -429,7 +430,9 @@ def test_force_creates_a_deleted_job_again(old, new):
 
 def test_unfinished_run_of_a_deleted_job_moves(old, new):
     slot_ms = end_attempts(old, "job", ["hand-over"])
+    token = calling_run.set(state_of(old, "job").unfinished[0])  # Any other caller would withdraw the run.
     old.delete_job("job")
+    calling_run.reset(token)
     load(new, export(old))
     assert (new.jobs(), new.get_job("job")) == ([], None)
     assert take_over(new, "job", 1) == ("won", "hand-over", 7)
