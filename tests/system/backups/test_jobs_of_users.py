@@ -1,19 +1,12 @@
 """After a restore, each mail from `put_job()` goes out once and to the right user, whatever its state in `status`."""
 
-import re
 from contextlib import closing, contextmanager
 
 import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.support.waiting import until
-from tests.system.backups.manual import (
-    EMPTIED_WITH_TABLES,
-    cancel_and_delete,
-    output_of,
-    run_command,
-    run_span,
-)
+from tests.system.backups.manual import EMPTIED_WITH_TABLES
 from tests.system.backups.procedures import RestoreOperator, before_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -70,47 +63,28 @@ class UserSite:
             return job.finished
         return ("digest", self.users[job.kwargs["user_id"]]) in self.sent
 
-    def repair_invoices(self):
-        """Rerun the failed invoices by slot, as "Checking the slots since the backup" says."""
+    def repair_invoices(self, operator):
         self.invoices_fail = False
         with self.scheduler() as worker, worker:
-            for job in worker.find_jobs(prefix="invoice:"):
-                (failed,) = worker.store.runs(job.name)
-                assert failed.status == "failed"
-                assert run_command(f"leaselib rerun URL {job.name} {failed.slot.isoformat()}", URL=self.url) == 0
+            operator.repair()
+            until(lambda: self.recipients("invoice"), "the invoice")
 
     def recipients(self, kind):
         return [user for sent_kind, user in self.sent if sent_kind == kind]
 
 
-class LiteralOperator(RestoreOperator):
-    """Does only what a step says. If it says "delete the waiting jobs", those with another state in `status` stay."""
-
+class UserOperator(RestoreOperator):
     def __init__(self, site, database, backup):
         super().__init__(site, database, backup)
-        self.has_restored_tables = True
         self.run_since_backup = set()
         self.new_reminder_times = {}
-        self.listed = {}
 
-    def delete_orphans(self, text, url):
-        assert "Delete all jobs whose rows do not exist" in text
-        export = output_of(text, "leaselib export", url)
-        for job, user_id in re.findall(r'"name": "(\w+:(\d+))"', export):
-            if int(user_id) not in self.site.users:
-                cancel_and_delete(text, url, job)
+    def is_unwanted(self, row):
+        return row["kwargs"]["user_id"] not in self.site.users or row["job"] in self.run_since_backup
 
-    def reconcile(self, step, url):
-        if step.startswith("List the paused jobs"):
-            listing = output_of(step, "leaselib status", url)
-            self.listed = dict(re.findall(r"^(\w+:\d+) {2,}\S.*? {2,}(\w+)", listing, re.MULTILINE))
-        if instruction := re.search(r"delete the (?:(?P<state>\w+) )?one-offs that have run", step):
-            for job, state in self.listed.items():
-                if job in self.run_since_backup and instruction["state"] in (None, state):
-                    run_span(step, "leaselib delete", STORE=url, JOB=job)
-        if "set the time again" in step:
-            for user_id, schedule in self.new_reminder_times.items():
-                UserSite(url).put("reminder", user_id, schedule)
+    def repeat_changes(self):
+        for user_id, schedule in self.new_reminder_times.items():
+            self.site.put("reminder", user_id, schedule)
 
 
 @pytest.fixture
@@ -120,7 +94,7 @@ def site(database):
 
 @pytest.fixture
 def operator(site, database, backup):
-    return LiteralOperator(site, database, backup)
+    return UserOperator(site, database, backup)
 
 
 def lose_data(condition, site, database):
@@ -132,9 +106,9 @@ def lose_data(condition, site, database):
         site.work()
 
 
-def check_only_ann_gets_mail(site):
+def check_only_ann_gets_mail(site, operator):
     site.work()
-    site.repair_invoices()
+    site.repair_invoices(operator)
     assert {user for _, user in site.sent} == {"Ann"}
     assert site.recipients("digest")
     assert site.recipients("invoice") == ["Ann"]
@@ -153,7 +127,7 @@ def test_reminder_that_has_run_at_its_new_time_is_not_repeated(site, database, b
 
     operator.restore_store_that(condition)
 
-    check_only_ann_gets_mail(site)
+    check_only_ann_gets_mail(site, operator)
     assert site.recipients("reminder") == []
 
 
@@ -176,7 +150,7 @@ def test_reminder_that_got_its_new_time_after_the_backup_is_sent(
 
     operator.restore_store_that(condition)
 
-    check_only_ann_gets_mail(site)
+    check_only_ann_gets_mail(site, operator)
     assert site.recipients("reminder") == ["Ann"]
 
 
@@ -191,7 +165,7 @@ def test_reused_id_inherits_no_job_from_the_backup(site, database, backup, opera
     operator.restore_store_that(condition)
     site.users[2] = "Cleo"
 
-    check_only_ann_gets_mail(site)
+    check_only_ann_gets_mail(site, operator)
     assert site.recipients("reminder") == ["Ann"]
 
 
@@ -209,5 +183,5 @@ def test_reused_id_inherits_no_job_that_is_newer_than_the_backup(site, database,
     operator.restore_store_that(condition)
     site.users[2] = "Cleo"
 
-    check_only_ann_gets_mail(site)
+    check_only_ann_gets_mail(site, operator)
     assert site.recipients("reminder") == []

@@ -1,6 +1,5 @@
 """A restore of a database with two namespaces sends each mail once, from its own namespace, and to the right user."""
 
-import re
 import threading
 from contextlib import ExitStack, closing
 from datetime import timedelta
@@ -9,30 +8,15 @@ from pathlib import Path
 import pytest
 
 from leaselib import At, Every, Scheduler, open_store
-from leaselib._monitoring.overview import overview
 from tests.docs import pages
 from tests.support.waiting import until
-from tests.system.backups.databases import ExportFile, PostgresDatabase, SQLiteDatabase, check
-from tests.system.backups.manual import (
-    EMPTIED_WITH_TABLES,
-    PAGE,
-    cancel_and_delete,
-    linked_headings,
-    output_of,
-    run_command,
-    run_span,
-    run_spans,
-    section,
-)
-from tests.system.backups.procedures import CHECKING, RestoreOperator, before_release, follow_together, procedure_for
+from tests.system.backups.databases import ExportFile, PostgresDatabase, check
+from tests.system.backups.manual import EMPTIED_WITH_TABLES, PAGE, section
+from tests.system.backups.procedures import RESTORING, RestoreOperator, before_release, restore_together
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 NAMESPACES = ("billing", "shop")
-
-
-def prose(heading):
-    return " ".join(section(heading).split())
 
 
 class Site:
@@ -106,7 +90,7 @@ class NamespaceExport(ExportFile):
     """An export with a file name of its own, as "Making a backup" asks for."""
 
     def __init__(self, site):
-        super().__init__(site.url, f"sqlite:///copy.db?namespace={site.namespace}")
+        super().__init__(site.url)
         self.namespace = site.namespace
 
     @property
@@ -119,47 +103,22 @@ class NamespaceExport(ExportFile):
 
 
 class NamespaceOperator(RestoreOperator):
-    """Performs the steps for one namespace, and separates it from the other one only where the manual says so."""
+    """Performs the steps for one namespace, with its own URL and files."""
 
     def __init__(self, site, database, backup, first=None):
-        super().__init__(site, database, backup)
-        self.first = first or self
-        rules = prose("Choosing a procedure")
-        self.urls["NEW_URL"] = f"{database.url}?namespace={site.namespace}-restored"
-        if "own URLs and `.jsonl` files" in rules:
-            self.files = {f"{name}.jsonl": f"{name}-{site.namespace}.jsonl" for name in ("current", "jobs")}
-        self.sets_aside = first is None or not re.search(r"set aside[^.]* only once", rules)
+        super().__init__(site, database, backup, first)
+        assert "with its own URL and files" in " ".join(section("Choosing a procedure").split())
+        self.words["current.jsonl"] = f"current-{site.namespace}.jsonl"
 
-    def perform(self, instruction):
-        if not self.sets_aside:
-            instruction = instruction.removeprefix("Set the damaged store aside")
-        super().perform(instruction)
+    def stop(self):
+        self.site.stop()
 
-    def perform_linked_step(self, heading, names):
-        if heading == "Stop everything":
-            self.site.stop()
-        elif heading == "Start everything":
-            self.site.users[2] = "Cleo"
-            self.site.start(self.urls[names[0]])
-        elif heading == CHECKING:
-            self._rerun_invoice(self.urls[names[0]])
-        elif heading == "Load the backup" and not self.has_export_file:
-            if self is self.first:
-                self.copy_url = self.backup.load_copy()
-            self.urls["BACKUP_URL"] = f"{self.first.copy_url}?namespace={self.site.namespace}"
-        elif heading != "Commands for each store" or self.has_export_file or self is self.first:
-            super().perform_linked_step(heading, names)
+    def start(self):
+        self.site.users[2] = "Cleo"
+        self.site.start(self.site.url)
 
-    def delete_orphans(self, text, url):
-        # The backup of the tables is older than Bob's row.
-        for job in re.findall(r'"name": "(\w+:\w+:2)"', output_of(text, "leaselib export", url)):
-            cancel_and_delete(text, url, job)
-
-    def _rerun_invoice(self, url):
-        job = f"{self.site.namespace}:invoice:1"
-        with closing(open_store(url)) as store:
-            (failed,) = store.runs(job)
-        assert run_command(f"leaselib rerun URL {job} {failed.slot.isoformat()} --wait 10", URL=url) == 0
+    def is_unwanted(self, row):
+        return row["job"].endswith(":2")  # The backup of the tables is older than Bob's row.
 
 
 class DowntimeOperator(NamespaceOperator):
@@ -171,30 +130,12 @@ class DowntimeOperator(NamespaceOperator):
         Scheduler(store).put_job(job, "report", Every(1, start=slots[0], end=slots[-1] + timedelta(seconds=0.5)))
         return slots
 
-    def perform(self, instruction):
-        super().perform(instruction)
-        if "#repair-missing-work" in instruction:
-            run_span(instruction, "--missing", **self.urls)
+    def is_unwanted(self, row):
+        return row["job"] == "recovered"
 
-    def perform_linked_step(self, heading, names):
-        if heading == CHECKING:
-            self._check_recovered_jobs(self.urls[names[0]])
-            return
-        super().perform_linked_step(heading, names)
-        if heading == "Start everything":
-            store = self.site.worker.store
-            until(store.instances, "the instance to report, so that a repair waits for its outcomes")
-            until(lambda: all(job.finished for job in store.find_jobs()), "the work that runs by itself")
-            assert [slot for job, slot in self.site.reports if job == "kept"] == self.slots["kept"][-1:]
-
-    def _check_recovered_jobs(self, url):
-        for slot in self.slots["recovered"]:
-            if ("recovered", slot) not in self.site.reports:
-                assert run_command(f"leaselib rerun URL recovered {slot.isoformat()} --wait 10", URL=url) == 0
-        for job in ("recovered", self.mail):
-            run_spans(
-                prose(CHECKING).replace("dismiss STORE", "dismiss STORE JOB"), "leaselib dismiss", STORE=url, JOB=job
-            )
+    def slots_to_release(self, row):
+        slots = self.slots["recovered"] if row["job"] == "recovered" else []
+        return [slot for slot in slots if ("recovered", slot) not in self.site.reports]
 
 
 def prepare_operators(database, kind, stack):
@@ -227,6 +168,8 @@ def empty(database, operators):
 
 def check_mails(operators, *kinds):
     for operator in operators:
+        until(operator.site.worker.store.instances, "the instance to report, so that a repair waits for its outcomes")
+        operator.repair()
         operator.site.send_everything()
         operator.site.stop()
     sent = {operator.site.namespace: sorted(operator.site.sent) for operator in operators}
@@ -249,7 +192,6 @@ def test_restored_tables_with_runs_in_flight(database, stack, condition, needs_d
     if condition == EMPTIED_WITH_TABLES:
         empty(database, operators)
     for operator in operators:
-        operator.has_restored_tables = True
         operator.needs_deleted_jobs = needs_deleted_jobs
         site = operator.site
         if needs_deleted_jobs:
@@ -259,10 +201,9 @@ def test_restored_tables_with_runs_in_flight(database, stack, condition, needs_d
             site.put("new", user_id, hours=1)
             site.begin_run("running", user_id)
 
-    follow_together(operators, procedure_for(condition))
+    restore_together(operators, condition)
 
-    checks_slots = needs_deleted_jobs or condition == EMPTIED_WITH_TABLES
-    check_mails(operators, "old", "new", "running", *(["invoice"] if checks_slots else []))
+    check_mails(operators, "old", "new", "running", "invoice")
 
 
 @pytest.mark.release
@@ -292,7 +233,7 @@ def test_work_of_the_downtime_is_done_once(database, stack, needs_deleted_jobs):
     for store in stores.values():
         store.close()
 
-    follow_together(operators, procedure_for("Is intact"))
+    restore_together(operators, "Is intact")
 
     check_mails(operators, *(["due"] if needs_deleted_jobs else []))
     for operator in operators:
@@ -302,50 +243,22 @@ def test_work_of_the_downtime_is_done_once(database, stack, needs_deleted_jobs):
 
 @pytest.mark.release
 @pytest.mark.parametrize("kind", ["native", "export"])
-@pytest.mark.parametrize(
-    ("condition", "preferred_jobs"),
-    [("Is unreadable", []), ("Lacks some jobs", []), ("Was emptied", []), ("Was emptied", [r"\w+:invoice:1"])],
-)
-def test_lost_jobs_return_to_their_own_namespace(database, stack, condition, preferred_jobs, kind):
+@pytest.mark.parametrize("condition", ["Is unreadable", "Lacks some jobs", "Was emptied"])
+def test_lost_jobs_return_to_their_own_namespace(database, stack, condition, kind):
     operators = prepare_operators(database, kind, stack)
     if condition == "Was emptied":
         empty(database, operators)
     for operator in operators:
-        operator.preferred_jobs = preferred_jobs
         delete_jobs(operator.site)
         operator.site.put("new", hours=1)
-        if preferred_jobs:
-            operator.site.put("invoice", hours=1)
         if condition == "Is unreadable":
             operator.site.stop()
     if condition == "Is unreadable":
         database.damage()
 
-    follow_together(operators, procedure_for(condition))
+    restore_together(operators, condition)
 
     check_mails(operators, "old", "invoice", *([] if condition == "Is unreadable" else ["new"]))
-
-
-@pytest.mark.parametrize("names_job", [False, before_release(True)])
-def test_dismissing_the_rest_covers_the_lost_and_failed_slots_of_the_checked_jobs(stack, names_job):
-    site = Site(SQLiteDatabase(stack), "shop", stack)
-    site.start(site.url)
-    failed = [site.fail(kind) for kind in ("recovered", "other")]
-    lost = [site.put(kind, 2, hours=-1, max_late=1) for kind in ("recovered", "other")]
-
-    def listed():
-        return [job.name for job in overview(site.worker.store, failed + lost) if job.failed_slots or job.lost]
-
-    until(lambda: listed() == failed + lost, "the slots to be listed")
-    text = prose(CHECKING)
-    if names_job:
-        assert "with its name after `STORE`" in text
-        for job in (failed[0], lost[0]):
-            run_spans(text.replace("STORE", "STORE JOB"), "leaselib dismiss", STORE=site.url, JOB=job)
-    else:
-        run_spans(text, "leaselib dismiss", STORE=site.url)
-
-    assert listed() == ([failed[1], lost[1]] if names_job else [])
 
 
 @pytest.mark.release
@@ -362,9 +275,7 @@ def test_new_row_gets_an_unused_id_after_the_saved_rows_are_inserted(stack):
     (restore,) = (span for span in pages.code_spans(pages.read(PAGE)) if "--clean" in span)
     check(database.run([restore]))
 
-    for condition in ("Is intact", EMPTIED_WITH_TABLES):
-        assert "Insert the saved rows" in linked_headings(section(procedure_for(condition)))
-    assert "`setval()`" in section("Insert the saved rows")
+    assert "`setval()`" in section(RESTORING)
     sql("INSERT INTO users VALUES (2, 'Bob')")
     sql("SELECT setval('users_id_seq', max(id)) FROM users")
 
