@@ -1,11 +1,15 @@
 """A handler whose jobs only fail is reported within a quarter of an hour, although they have tries left."""
 
 from datetime import timedelta
+from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 
+from leaselib._core import InstanceState, WorkerCapacity
+from leaselib._core.shared_state import MAX_REPORTED_TRIES
 from leaselib._monitoring.definitions import read_fleet
-from leaselib._monitoring.failing_handlers import find_failing_handlers
+from leaselib._monitoring.failing_handlers import find_failing_handlers, reported_tries
 from leaselib._util.clock import to_ms
 from tests.missing_work.mail_site import OUTAGE, mail_site
 from tests.support.dashboard import fetch, forms_for, submit_form
@@ -133,6 +137,30 @@ def test_outage_is_still_seen_after_its_oldest_jobs_were_deleted(capsys):
         site.scheduler.waiting_tries().cancel()
         site.traffic(13, each_minute=9)
         assert site.is_reported_as_failing()
+
+
+@pytest.mark.parametrize("burst", [3, 10, 45])
+def test_burst_of_failures_is_reported_while_two_of_its_watched_jobs_remain(site, burst):
+    site.enqueue(burst)
+    site.simulation.advance(minutes=2)
+    watched = list(reported_tries(read_fleet(site.store), "mail"))
+    assert len(watched) == min(burst, MAX_REPORTED_TRIES)
+    for job in watched[:-2]:
+        site.scheduler.cancel(job)
+    site.simulation.advance(minutes=20)
+    assert [subject for _, subject, _ in site.alerts] == ["mail keeps failing"]
+
+
+@pytest.mark.parametrize("interval_ms", [200, 7_000, 29_000, 45_000, 120_000])
+def test_watched_jobs_cover_the_last_quarter_of_an_hour_of_a_long_outage(interval_ms):
+    instance = InstanceState("a", WorkerCapacity(1))
+    starts = range(1, 3_600_000, interval_ms)
+    for start_ms in starts:
+        instance.note_failed_first_try("mail", SimpleNamespace(started_ms=start_ms, job=f"mail:{start_ms}"))
+    watched = [start_ms for start_ms, _ in instance.failed_tries["mail"]]
+    assert (len(watched), watched[-1]) == (MAX_REPORTED_TRIES, starts[-1])
+    assert watched[-1] - watched[0] >= 900_000
+    assert max(later - earlier for earlier, later in pairwise(watched)) <= max(interval_ms, 60_000)
 
 
 def test_check_takes_one_round_trip_for_all_suspect_handlers_and_otherwise_none(site, monkeypatch):
