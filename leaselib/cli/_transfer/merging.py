@@ -17,10 +17,14 @@ from leaselib._model.slots import read_schedule
 from leaselib.cli._transfer.items import JobItem
 
 
-def can_merge(job: JobItem, state: JobState) -> bool:
-    """Return whether an exported job continues in the store's. A stored one-off that was put again is a new job."""
-    if state.facts.is_stored:
-        return job.stored is not None and not is_one_off(state)
+def can_merge(job: JobItem, state: JobState, backup_ms: int, emptied_ms: int) -> bool:
+    """Return whether a backup adds to the store's job. A stored one-off that was put again is a new job."""
+    facts = state.facts
+    if facts.doubt is not None and not facts.is_stored and (facts.doubt.backup_ms or 0) >= backup_ms:
+        return False  # A later backup has been restored, and may show that this one's open slots are done.
+    if facts.is_stored:
+        is_created_again = (facts.since_ms or 0) >= emptied_ms  # Otherwise, it comes from another backup.
+        return job.stored is not None and is_created_again and not is_one_off(state)
     return job.stored is None
 
 
@@ -29,7 +33,7 @@ def is_lost_one_off(state: JobState) -> bool:
     return is_one_off(state) and not state.unfinished and bool(state.facts.missing_ranges)
 
 
-def merge(job: JobItem, state: JobState, emptied_ms: int, now_ms: int) -> tuple[JobState, list[str]]:
+def merge(job: JobItem, state: JobState, backup_ms: int, emptied_ms: int, now_ms: int) -> tuple[JobState, list[str]]:
     """Return the store's job with the additions from the backup, and the words for each addition."""
     facts, additions = state.facts, []
     if facts.pause is None and not facts.is_stored:
@@ -49,7 +53,7 @@ def merge(job: JobItem, state: JobState, emptied_ms: int, now_ms: int) -> tuple[
     known_from_ms = max(emptied_ms, facts.since_ms or 0)  # The store itself knows the later slots.
     found = doubt.add_slots(before, [*_missing_in_backup(job), *_slots_since_backup(job, known_from_ms)])
     if found != before:
-        found = found._replace(checkpoint=found.checkpoint or (job.doubt and job.doubt.checkpoint))
+        found = found._replace(backup_ms=backup_ms, checkpoint=found.checkpoint or (job.doubt and job.doubt.checkpoint))
         state = with_changes(state, doubt.changes_for(found))
         additions.append("slots in doubt")
     return state, additions
