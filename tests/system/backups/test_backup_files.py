@@ -11,7 +11,7 @@ import pytest
 from leaselib import At, open_store
 from tests.docs import pages
 from tests.system.backups.databases import ClusterDatabase, ExportFile, SQLiteDatabase
-from tests.system.backups.manual import PAGE, backup_commands, restore_commands
+from tests.system.backups.manual import PAGE, backup_commands, restore_commands, run_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -100,4 +100,5 @@ def test_backup_of_a_cluster_holds_every_node_or_fails(stack):
 
     assert backup.try_backup().returncode == 1
 
-    assert jobs_in(backup.load_copy()) == JOBS
+    assert run_command(f"leaselib restore sqlite:///copy.db {backup.file}") == 0
+    assert jobs_in("sqlite:///copy.db") == JOBS
