@@ -12,6 +12,7 @@ from flask_sqlalchemy import SQLAlchemy
 
 from leaselib import At, Every, StoreError, UnknownJobError, overview
 from leaselib._leases.requests import UpdateJobMetadata
+from leaselib._model import registry
 from leaselib._model.later_tries import RetryPolicy
 from leaselib._operations.stored_jobs.put_planning import plan_delete
 from leaselib._util.clock import from_ms
@@ -57,7 +58,7 @@ class Site:
 
     def start(self):
         self.instance = self.world.instance(name=f"web-{len(self.world.instances)}")
-        self.instance.add_handler(function=lambda ctx: None, **self.options)
+        self.instance.add_handler(function=lambda ctx, to=None: None, **self.options)
 
     def put(self, **options):
         self.world.store.put_job("job", "send", self.time, **options)
@@ -311,6 +312,27 @@ def test_deleted_reminder_that_is_put_back_is_sent_once(site, state, gap_ms):
     site.put()
     site.restart_and_repair()
     assert (site.calls, site.is_listed) == (["old"], False)
+
+
+@in_memory
+@pytest.mark.parametrize("state", [*FAILING, *DEAD, "failed"])
+def test_deleted_reminder_that_is_put_back_with_other_arguments_is_called_only_with_those(site, state):
+    site.enter(state)
+    site.world.store.delete_job("job")
+    site.put(kwargs={"to": "ann"})
+    site.restart_and_repair()
+    newest = site.world.store.runs("job")[0]
+    assert (len(site.calls), newest.status, newest.attempt, site.is_listed) == (1, "success", 1, False)
+    assert registry.definition_of_run(state_of(site.world.store, "job").newest).kwargs == {"to": "ann"}
+
+
+@in_memory
+@pytest.mark.parametrize("state", ["failing", "dead"])
+def test_putting_a_cancelled_run_back_says_that_it_will_not_run(site, state, caplog):
+    site.enter(state)
+    site.world.store.cancel("job")
+    site.put()
+    assert "its run for that time was cancelled" in caplog.text
 
 
 @on_each_store
