@@ -10,13 +10,13 @@ from leaselib.dashboard._html import Html, element
 from leaselib.dashboard._views.components import note
 from leaselib.dashboard._views.forms import Forms, hidden_fields
 
-FIX_FIRST = "That uses up one of its tries, so fix the cause first."
+START_NOTE = "That uses up one of its tries, so fix the cause first. A paused job starts only when its pause ends."
 
 
 def start_all_form(handler: str, forms: Forms, title: str) -> Html | None:
     """Return the form that starts the tries of one handler, or without a handler, of all."""
     jobs = f"Each job of {handler}" if handler else "Each job"
-    effect = note(f"{jobs} that waits for another try is tried now, whatever its error. {FIX_FIRST}")
+    effect = note(f"{jobs} that waits for another try is tried now, whatever its error. {START_NOTE}")
     return forms.form("start_tries", effect, hidden_fields({"handler": handler}), title=title, key=handler)
 
 
@@ -24,7 +24,7 @@ def group_forms(group: FailureGroup, now: datetime, forms: Forms) -> Html | None
     """Return the forms for the tries that have one error."""
     fields = hidden_fields({"handler": group.handler, "cause": group.key, "shown": to_ms(now)})
     effects = {
-        "start_tries": f"Each job of this handler that waits with this error is tried now. {FIX_FIRST}",
+        "start_tries": f"Each job of this handler that waits with this error is tried now. {START_NOTE}",
         "cancel_tries": "This deletes every job of this handler that waits with this error. Their work is not done.",
     }
     actions = [forms.form(name, note(effect), fields, key=group.key) for name, effect in effects.items()]
