@@ -122,3 +122,13 @@ def test_page_after_an_action_shows_its_effect_although_another_process_performe
     page = follow(showing, submit_form(acting, fetch(acting), "pause_all"))
     assert "All jobs paused." in page.text
     assert "All jobs are paused" in page.text
+
+
+@pytest.mark.parametrize(("minutes_of_traffic", "expected_minute"), [(17, 10), (1, 15)], ids=["steady", "one burst"])
+def test_alert_takes_as_long_as_the_manual_says(capsys, minutes_of_traffic, expected_minute):
+    with mail_site(capsys) as site:
+        site.outage = OUTAGE
+        site.traffic(minutes_of_traffic, each_minute=2)
+        site.simulation.advance(minutes=18 - minutes_of_traffic)
+    ((minute, _, _),) = site.alerts
+    assert expected_minute <= minute < expected_minute + 2
