@@ -9,6 +9,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import pytest
+from dateutil.tz import gettz
 from django.utils.datastructures import MultiValueDict
 from django.utils.functional import lazy
 
@@ -115,11 +116,24 @@ def test_value_arrives_in_its_plain_form(value, expected):
     assert repr(check_arguments({"value": value})) == repr({"value": expected})
 
 
+class OwnZone(ZoneInfo):
+    """Like Pendulum's zones."""
+
+
+@pytest.mark.parametrize("zone", [PARIS, OwnZone("Europe/Paris"), ZoneInfo.no_cache("Europe/Paris"), gettz("CET")])
+@pytest.mark.parametrize("day", [(1, 31), (3, 28), (10, 31)], ids=["ordinary", "skipped", "repeated"])
+@pytest.mark.parametrize("fold", [0, 1])
+def test_subclass_of_datetime_is_accepted_when_daylight_saving_time_changes(zone, day, fold):
+    value = Moment(2027, *day, 2, 30, fold=fold, tzinfo=zone)
+    assert check_arguments({"at": value})["at"].isoformat() == value.isoformat()
+
+
 @pytest.mark.parametrize(
     ("value", "problem"),
     [
         (type("User", (), {})(), "got User. For a model instance, pass its ID"),
         (enum.Enum("Color", "RED").RED, "For an enum, pass its value"),
+        ({1}, "For a set or a QuerySet of IDs, pass a list"),
         (lazy(lambda: [1], list)(), "must be a JSON value"),
         ({UUID(int=1): 1}, "key of type UUID"),
         (Decimal("sNaN"), "not a finite number"),
