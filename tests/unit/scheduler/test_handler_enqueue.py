@@ -2,6 +2,7 @@
 
 import functools
 import pickle
+from copy import deepcopy
 from datetime import datetime, timedelta, timezone
 
 import pytest
@@ -184,3 +185,9 @@ def test_registered_partial_can_be_pickled_without_its_scheduler(scheduler):
     assert copy(1) == [1, "de"]
     with pytest.raises(ConfigurationError, match="Use the original"):
         copy.enqueue(1)
+
+
+def test_deep_copies_of_the_methods_enqueue_on_the_same_scheduler(scheduler, send):
+    german = scheduler.handler("german")(functools.partial(greet, lang="de"))
+    for enqueue in (deepcopy(send.enqueue), deepcopy(send.using(delay=60)).enqueue, deepcopy(german).enqueue):
+        assert scheduler.view(enqueue(1)).kwargs == {"user": 1}
