@@ -3,6 +3,7 @@
 import re
 import sqlite3
 import stat
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -10,8 +11,9 @@ import pytest
 
 from leaselib import At, open_store
 from tests.docs import pages
+from tests.support.waiting import until
 from tests.system.backups.databases import ClusterDatabase, ExportFile, SQLiteDatabase
-from tests.system.backups.manual import PAGE, backup_commands, restore_commands, run_command
+from tests.system.backups.manual import PAGE, backup_commands, restore_commands, run_command, run_shell, section
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -31,6 +33,22 @@ def jobs_in(url):
 
 def mode_of(file):
     return stat.S_IMODE(file.stat().st_mode)
+
+
+def test_second_export_before_a_review_keeps_the_dropped_jobs(stack):
+    url = "sqlite:///jobs.db"
+    put_jobs(url)
+    (export,) = (span for span in pages.code_spans(section("Reviewing the work in doubt")) if "--output" in span)
+    assert run_command("leaselib restore URL --rewound", URL=url) == 0
+    assert run_shell(export.replace("URL", url)).returncode == 0
+    second = int(time.time())
+    assert run_command("leaselib review URL --all --drop", URL=url) == 0
+    until(lambda: int(time.time()) > second, "the next second")
+    assert run_shell(export.replace("URL", url)).returncode == 0
+    assert jobs_in(url) == []
+    first, _ = sorted(Path().glob("before-review*"))
+    assert run_command(f"leaselib restore URL {first}", URL=url) == 0
+    assert jobs_in(url) == JOBS
 
 
 def test_only_the_owner_can_read_a_backup(database, backup):
