@@ -10,7 +10,15 @@ import pytest
 
 from leaselib import At
 from leaselib._model.exception_text import describe_error
-from leaselib._monitoring.failures import JobFailure, error_filter, failure_groups, group_keys, has_error, is_in_group
+from leaselib._monitoring.failures import (
+    JobFailure,
+    common_error,
+    error_filter,
+    failure_groups,
+    group_keys,
+    has_error,
+    is_in_group,
+)
 from leaselib._monitoring.listing import JobListing
 from tests.support.mail import smtp_server
 
@@ -174,3 +182,12 @@ def test_search_in_a_list_of_ambiguous_values_ends():
     failure = JobFailure("Error: " + ",".join(["'1@1'"] * 30), 0)
     assert has_error(failure, ",".join("*" * 25))
     assert not has_error(failure, ",".join("*" * 25) + "!")
+
+
+@pytest.mark.parametrize("reply", ["'503 Service Unavailable'", '"451 Try later."', "'5.2.2 Mailbox full'"])
+@pytest.mark.parametrize("path", ["", "/orders" * 100])
+def test_quoted_value_after_a_quoted_reply_is_still_a_value(reply, path):
+    quote = reply[0]
+    errors = [f"HTTPError: {reply} for url {quote}https://{shop}.test{path}{quote}" for shop in ("fox", "owl")]
+    assert len(set(group_keys([("sync", error) for error in errors]))) == 1
+    assert common_error(errors) == f"HTTPError: {reply} for url *"
