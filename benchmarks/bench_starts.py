@@ -1,6 +1,6 @@
 """Measure the time from a web response until the job that its view has enqueued starts. Requires Linux.
 
-    python benchmarks/bench_starts.py [--stores sqlite redis postgres] [--rounds 3] [--requests 21]
+    python benchmarks/bench_starts.py [--stores sqlite redis postgres] [--rounds 3] [--requests 11]
 
 gunicorn serves each site with one worker, and the stores are local. leaselib runs the job in that worker, and Huey in
 its consumer. All options have their defaults.
@@ -42,7 +42,7 @@ from harness.processes import Figures, empty_store
 KINDS = ("sqlite", "redis", "postgres")
 FRAMEWORKS = ("django", "flask")
 PACKAGES = ("django", "flask-sqlalchemy", "gunicorn", "huey")
-REQUESTS = 21
+REQUESTS = 11
 PAUSE_S = 0.2
 """The time between a job's start and the next request, in which the library records the job's end."""
 TIMEOUT_S = 30
