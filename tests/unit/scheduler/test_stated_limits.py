@@ -4,7 +4,8 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import ConfigurationError, Scheduler
+from leaselib import At, ConfigurationError, Scheduler
+from leaselib.testing import Simulation
 
 CENTURY = timedelta(days=36_500)
 
@@ -30,3 +31,11 @@ def test_delay_of_enqueue(store):
     for delay in (-1, CENTURY + timedelta(seconds=1), "9999999 days", float("inf")):
         with pytest.raises(ConfigurationError, match=r"delay must be .* from 0 seconds to 100 years"):
             scheduler.enqueue("mail", delay=delay)
+
+
+def test_delay_of_enqueue_cannot_pass_the_last_year():
+    scheduler = Scheduler("memory://")
+    with Simulation(scheduler, at=At("9998-06-01T00:00Z").when):
+        with pytest.raises(ConfigurationError, match="before the year 9999"):
+            scheduler.enqueue("mail", delay=CENTURY)
+        assert list(scheduler.find_jobs()) == []
