@@ -12,10 +12,10 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from leaselib._leases.decoding import required, skip_invalid
-from leaselib._leases.entries import Entry, EntryKind
+from leaselib._formats.decoding import required, skip_invalid
+from leaselib._formats.entries import Entry, EntryKind
+from leaselib._formats.presence import Instance
 from leaselib._leases.requests import PutEntry
-from leaselib._leases.views import Instance
 from leaselib._model.fleet import Fleet
 from leaselib._util.clock import to_ms
 

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from leaselib import Every, StoreError, overview
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.metadata import Pause
 from leaselib._leases.requests import PutEntry, UpdateJobMetadata
 from leaselib._model.handler_pauses import HOLD, UNFINISHED

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Scheduler
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from leaselib._monitoring import try_search
 from leaselib._monitoring.listing import JobListing

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import Change, GetJobStates, IndexedJob, PutEntry
 from leaselib._missing import edits, kinds

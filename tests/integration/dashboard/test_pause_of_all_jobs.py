@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from leaselib import At, Every
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from leaselib._model.handler_pauses import UNFINISHED
 from tests.support.dashboard import fetch, forms_for, submit_form

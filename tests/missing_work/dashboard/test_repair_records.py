@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from leaselib import At
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._monitoring import listing
 from leaselib._operations.repair.record import RECORD_KINDS, Repair

@@ -6,10 +6,11 @@ import math
 import pytest
 
 from leaselib import ConfigurationError, StoreError
-from leaselib._leases import checkpoints
-from leaselib._leases.decoding import DECODE_ERRORS
-from leaselib._leases.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH, LogLine
-from leaselib._leases.entries import ActionRecord, Progress
+from leaselib._formats import checkpoints
+from leaselib._formats.audit import ActionRecord
+from leaselib._formats.decoding import DECODE_ERRORS
+from leaselib._formats.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH, LogLine
+from leaselib._formats.progress import Progress
 from leaselib._leases.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_count
 from leaselib._leases.records import ClaimResponse, Pong
 from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments

@@ -2,8 +2,7 @@
 
 import pytest
 
-from leaselib._leases.entries import InstanceInfo
-from leaselib._leases.views import Instance
+from leaselib._formats.presence import Instance, InstanceInfo
 from leaselib._missing import kinds
 from leaselib._model.fleet import Fleet
 from leaselib._model.registry import StoredDefinition

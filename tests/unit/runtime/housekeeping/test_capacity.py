@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import MemoryStore
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from leaselib._runtime.housekeeping.capacity import CapacityCheck
 from leaselib.stores._finding import Usage, warning

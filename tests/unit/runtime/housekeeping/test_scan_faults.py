@@ -3,7 +3,8 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._leases.entries import EntryKind, RunKey
+from leaselib._formats.entries import EntryKind
+from leaselib._formats.progress import RunKey
 from leaselib._leases.requests import GetJobStates, ListEntries, PutEntry, UpdateJobMetadata
 from leaselib._model.fleet import Fleet
 from leaselib._model.registry import StoredDefinition

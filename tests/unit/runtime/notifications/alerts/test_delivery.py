@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from leaselib import MemoryStore, StoreError
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries
 from leaselib._runtime.notifications.alerts import budget, watchdog
 from leaselib._runtime.notifications.alerts.texts import Incident

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from leaselib._runtime.notifications.alerts import findings, limits
 from leaselib._runtime.notifications.alerts import policy as alerts

@@ -7,7 +7,7 @@ import pytest
 
 from leaselib import At, Event, StoreError
 from leaselib._core.attempts.leases import TOO_MANY_HUNG
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
 from leaselib._missing.texts import NOT_A_SLOT, NOT_A_SLOT_HUNG

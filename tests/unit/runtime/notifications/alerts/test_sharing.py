@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, StoreError
-from leaselib._leases.entries import EntryKind
+from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._runtime.notifications.alerts import outbox
 from leaselib._runtime.notifications.alerts import policy as alerts

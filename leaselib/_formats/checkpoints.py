@@ -9,10 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
-from leaselib._leases.decoding import DECODE_ERRORS
-from leaselib._leases.diagnostics import MAX_TRACEBACK_LENGTH, LogLine, decode_log, newest_lines, shorten
-from leaselib._leases.entries import Progress
-from leaselib._leases.views import LogEntry
+from leaselib._formats.decoding import DECODE_ERRORS
+from leaselib._formats.diagnostics import MAX_TRACEBACK_LENGTH, LogEntry, LogLine, decode_log, newest_lines, shorten
+from leaselib._formats.progress import Progress
 from leaselib._util.formatting import escape_surrogates
 from leaselib.errors import ConfigurationError
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, NamedTuple
 
-from leaselib._leases.decoding import skip_invalid
-from leaselib._leases.views import LogEntry
+from leaselib._formats.decoding import skip_invalid
 from leaselib._util.clock import from_ms
 from leaselib._util.masking import SEARCHED_LENGTH, mask_end, mask_secrets, mask_start
 
@@ -23,6 +24,23 @@ class LogLine(NamedTuple):
     """A log record, in its stored form."""
 
     at_ms: int
+    level: str
+    logger: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class LogEntry:
+    """A log record that a handler emitted. See the `log_tail` option.
+
+    Attributes:
+        at: When it was emitted, on the runner's clock.
+        level: The level's name, such as `WARNING`.
+        logger: The logger's name.
+        message: The message, followed by the record's traceback if it has one.
+    """
+
+    at: datetime
     level: str
     logger: str
     message: str

@@ -6,8 +6,9 @@ import pytest
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from leaselib._leases.decoding import skip_invalid
-from leaselib._leases.entries import ActionRecord, Progress, RunKey
+from leaselib._formats.audit import ActionRecord
+from leaselib._formats.decoding import skip_invalid
+from leaselib._formats.progress import Progress, RunKey
 from leaselib._leases.records import JobState
 from leaselib.stores._validation import validate_metadata
 

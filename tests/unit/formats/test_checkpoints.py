@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._leases.checkpoints import (
+from leaselib._formats.checkpoints import (
     MAX_CHECKPOINT_BYTES,
     MAX_RESULT_BYTES,
     check_checkpoint,
