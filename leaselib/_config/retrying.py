@@ -10,10 +10,10 @@ from typing import Any
 
 import tenacity
 
-from leaselib._model.exception_text import describe_error
 from leaselib._util.formatting import escape, short_repr
 from leaselib._util.logs import get_logger
 from leaselib._util.validation import check_int, duration_ms
+from leaselib._wording.exception_text import describe_error
 from leaselib.errors import Aborted, ConfigurationError
 
 _RetryStrategy = Callable[["tenacity.RetryCallState"], bool]

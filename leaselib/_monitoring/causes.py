@@ -6,10 +6,11 @@ from datetime import datetime
 from typing import NamedTuple
 
 from leaselib._model.fleet import count_workers
-from leaselib._monitoring import conditions, remedies
+from leaselib._monitoring import conditions
 from leaselib._monitoring.conditions import MissedSlots
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._util.clock import to_ms
+from leaselib._wording import remedies
 
 
 class Cause(NamedTuple):

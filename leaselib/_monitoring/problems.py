@@ -7,12 +7,12 @@ from datetime import datetime
 from enum import IntEnum, auto
 from typing import NamedTuple
 
-from leaselib._model.advice import NAME_CONFLICT_ADVICE, SCHEDULE_CONFLICT_ADVICE
-from leaselib._monitoring import remedies
 from leaselib._monitoring.rerun_advice import advice_for
 from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_time
+from leaselib._wording import remedies
+from leaselib._wording.remedies import NAME_CONFLICT_ADVICE, SCHEDULE_CONFLICT_ADVICE
 
 
 class Status(IntEnum):

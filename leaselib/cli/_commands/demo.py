@@ -14,7 +14,7 @@ import argparse
 import sys
 from contextlib import redirect_stdout
 
-from leaselib._monitoring.display import (
+from leaselib._reports.display import (
     pluralize,
 )
 from leaselib.cli import _arguments

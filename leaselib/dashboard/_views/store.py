@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from leaselib._monitoring.display import (
+from leaselib._reports.display import (
     FINDING_LABELS,
     worst_first,
 )

@@ -1,1 +1,1 @@
-"""Tests of leaselib._leases."""
+"""Tests of leaselib._formats."""

@@ -6,6 +6,7 @@ import math
 import pytest
 
 from leaselib import ConfigurationError, StoreError
+from leaselib._config.arguments import MAX_ARGUMENT_BYTES, check_arguments
 from leaselib._formats import checkpoints
 from leaselib._formats.audit import ActionRecord
 from leaselib._formats.decoding import DECODE_ERRORS
@@ -13,7 +14,6 @@ from leaselib._formats.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LEN
 from leaselib._formats.progress import Progress
 from leaselib._leases.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_count
 from leaselib._leases.records import ClaimResponse, Pong
-from leaselib._model.arguments import MAX_ARGUMENT_BYTES, check_arguments
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, M, job
 

@@ -5,9 +5,9 @@ import pytest
 from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.run_input import RunInput
 from leaselib._model.registry import StoredDefinition
-from leaselib._monitoring.display import SKIP_REASONS
 from leaselib._reports.gaps import find_gaps
 from leaselib._util.clock import to_ms
+from leaselib._wording.missing_work import SKIP_REASONS
 from tests.support import job_states
 
 MINUTE_MS = 60_000

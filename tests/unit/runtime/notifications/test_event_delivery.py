@@ -12,7 +12,6 @@ import pytest
 import leaselib
 from leaselib import ConfigurationError, Event
 from leaselib._leases.metadata import LOST_REASONS, MAX_SKIP_COUNT
-from leaselib._model.exception_text import capture_failure
 from leaselib._runtime.notifications.alerts import delivery as alert_delivery
 from leaselib._runtime.notifications.alerts.texts import Incident
 from leaselib._runtime.notifications.event_delivery import EventDelivery
@@ -21,6 +20,7 @@ from leaselib._runtime.notifications.listeners import Listeners
 from leaselib._util import threads
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
+from leaselib._wording.exception_text import capture_failure
 from leaselib.events import EVENT_NAMES
 from leaselib.stores import MemoryStore
 from tests.support.tiers import release_except

@@ -10,7 +10,6 @@ from leaselib._core.attempts.leases import TOO_MANY_HUNG
 from leaselib._formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
-from leaselib._missing.texts import NOT_A_SLOT, NOT_A_SLOT_HUNG
 from leaselib._runtime.notifications.alerts.ledger import MAX_JOBS, MAX_SENDING_MS, QUIET_PERIOD_MS, Alert, Ledger
 from leaselib._runtime.notifications.alerts.limits import MAX_TOPICS
 from leaselib._runtime.notifications.alerts.owners import Program
@@ -19,6 +18,7 @@ from leaselib._runtime.notifications.alerts.texts import Incident
 from leaselib._runtime.notifications.late_returns import LateReturn
 from leaselib._runtime.notifications.listeners import Listeners
 from leaselib._util import clock
+from leaselib._wording.missing_work import NOT_A_SLOT, NOT_A_SLOT_HUNG
 from leaselib.stores import Finding
 from tests.support import stored_runs
 from tests.support.job_records import START

@@ -5,9 +5,9 @@ import builtins
 import pytest
 
 from leaselib._leases.records import MAX_ERROR_BYTES
-from leaselib._model.exception_text import describe_error
 from leaselib._monitoring.failures import cause_key, error_line
 from leaselib._util.masking import mask_secrets
+from leaselib._wording.exception_text import describe_error
 
 
 class BaseExceptionGroup(Exception):

@@ -15,21 +15,11 @@ from leaselib._monitoring.failures import INTERRUPTIONS
 from leaselib._monitoring.rerun_advice import RerunAdvice, next_success_is_enough
 from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
+from leaselib._wording.missing_work import NOTHING_TO_REPAIR, SKIP_REASONS
 from leaselib.stores import ERROR, OK, WARNING, WORST_FIRST, Finding
 
 LeaseState = Literal["live", "expired", "released"]
 
-SKIP_REASONS = {
-    "overlap": "the previous run was still running",
-    "late": "the claim reached the store too late",
-    "superseded": "this slot or a newer one had already started",
-    "paused": "the job was paused",
-    "failed": "the run failed, and its error may have left the history",
-    "cancelled": "the run was cancelled, so it is rerun only by name",
-    "missed": "no instance started it in time",
-    "busy": "no thread was free in time, or a late run, a rerun or an extra run was in the way",
-    "repeated": "an instance with different time zone data had already run it",
-}
 CANCEL_WARNING = (
     "A function that does not call ctx.check() or ctx.sleep() keeps running, and may still do the work. If it hangs, "
     "restart its instance. A repair leaves cancelled work out. If you still need it, rerun it once the call has ended."
@@ -38,8 +28,6 @@ PURGE_WARNING = (
     "Without its last success, the job's next run finds no ctx.previous, so an incremental job starts as if it were "
     "new, and may repeat or skip work."
 )
-NOTHING_TO_REPAIR = "a repair has nothing to rerun"
-"""Shown if `needs_rerun` is False. Work may still be missing, such as cancelled work, which a repair omits."""
 LEFT_TO_NEXT_SUCCESS = "the next success does this work"
 LEFT_OUT = {
     "cancelled": "work whose last run or rerun was cancelled. To run it anyway, name its slot",

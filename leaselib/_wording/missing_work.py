@@ -1,4 +1,4 @@
-"""How warnings and events name missing work."""
+"""How warnings, events and screens name skipped slots and missing work."""
 
 from __future__ import annotations
 
@@ -10,6 +10,19 @@ from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
 
+SKIP_REASONS = {
+    "overlap": "the previous run was still running",
+    "late": "the claim reached the store too late",
+    "superseded": "this slot or a newer one had already started",
+    "paused": "the job was paused",
+    "failed": "the run failed, and its error may have left the history",
+    "cancelled": "the run was cancelled, so it is rerun only by name",
+    "missed": "no instance started it in time",
+    "busy": "no thread was free in time, or a late run, a rerun or an extra run was in the way",
+    "repeated": "an instance with different time zone data had already run it",
+}
+NOTHING_TO_REPAIR = "a repair has nothing to rerun"
+"""Shown if `needs_rerun` is False. Work may still be missing, such as cancelled work, which a repair omits."""
 NEEDS_NO_RERUN = "The job's next success does this work, so it needs no rerun."
 """The explanation in the `skip` event when a job with `covers_missed` loses slots."""
 NOT_A_SLOT = "No thread was free for this manual run. Request it again."
