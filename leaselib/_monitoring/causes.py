@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._model.fleet import count_workers
+from leaselib._job_rules.fleet import count_workers
 from leaselib._monitoring import conditions
 from leaselib._monitoring.conditions import MissedSlots
 from leaselib._monitoring.definitions import DefinedJob

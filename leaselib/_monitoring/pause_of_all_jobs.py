@@ -1,7 +1,7 @@
 """Decide whether all jobs are paused, or only some of them, for `status` and the dashboard.
 
 A pause of all jobs and its resume both write to each job, so either can stop halfway, as when a web server ends the
-request. The action's mark shows that (see `_model.handler_pauses`). An import and release 2.0.0 write no mark, so the
+request. The action's mark shows that (see `_job_rules.handler_pauses`). An import and release 2.0.0 write no mark, so the
 jobs that have been read are examined too.
 """
 
@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
+from leaselib._job_rules.handler_pauses import PausesByHandler
+from leaselib._job_rules.slots import read_schedule
 from leaselib._leases.records import pause_view
 from leaselib._leases.views import Override
-from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.slots import read_schedule
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso

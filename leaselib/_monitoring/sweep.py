@@ -15,8 +15,8 @@ from typing import NamedTuple
 from leaselib._formats.decoding import required, skip_invalid
 from leaselib._formats.entries import Entry, EntryKind
 from leaselib._formats.presence import Instance
+from leaselib._job_rules.fleet import Fleet
 from leaselib._leases.requests import PutEntry
-from leaselib._model.fleet import Fleet
 from leaselib._util.clock import to_ms
 
 ENTRY_NAME = "sweep"

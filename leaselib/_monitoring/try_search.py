@@ -14,9 +14,9 @@ import sys
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
+from leaselib._job_rules.later_tries import MAX_DOUBLED_DELAY_MS, is_between_tries, waiting_try
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import FindJobs, GetJobStates
-from leaselib._model.later_tries import MAX_DOUBLED_DELAY_MS, is_between_tries, waiting_try
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._monitoring.failing_handlers import reported_tries
 from leaselib._monitoring.listing import JobListing

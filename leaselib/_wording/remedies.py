@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from leaselib._model.handler_pauses import LastRestore
+from leaselib._job_rules.handler_pauses import LastRestore
 from leaselib._util.suggestions import commands_reach_store, suggest_command
 
 BACKLOG = (

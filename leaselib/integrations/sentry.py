@@ -14,7 +14,7 @@ import sentry_sdk
 
 from leaselib import Aborted, RunContext
 from leaselib._hosts.internals import best_effort
-from leaselib._model.registry import handler_name_of
+from leaselib._job_rules.registry import handler_name_of
 from leaselib._util.formatting import escape_surrogates
 from leaselib._util.observers import Observation, observer
 

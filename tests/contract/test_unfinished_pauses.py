@@ -9,9 +9,9 @@ import pytest
 
 from leaselib import Every, StoreError, overview
 from leaselib._formats.entries import EntryKind
+from leaselib._job_rules.handler_pauses import HOLD, UNFINISHED
 from leaselib._leases.metadata import Pause
 from leaselib._leases.requests import PutEntry, UpdateJobMetadata
-from leaselib._model.handler_pauses import HOLD, UNFINISHED
 from leaselib._monitoring.pause_of_all_jobs import find_pause_of_all_jobs
 from leaselib._operations import bulk
 from leaselib._operations.storage import read_handler_pauses

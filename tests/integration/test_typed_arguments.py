@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 import pytest
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoredJob
-from leaselib._model.registry import definition_of_run
+from leaselib._job_rules.registry import definition_of_run
 from tests.support.dashboard import fetch
 from tests.support.dashboards import dashboard
 from tests.support.stored_runs import run, state_of

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from leaselib._job_rules.handler_pauses import PausesByHandler
+from leaselib._job_rules.run_requests import after_caller_left
 from leaselib._leases.metadata import CANCELLED, FAILED, UNFINISHED, MissingRange, SavedCheckpoint, request_change
 from leaselib._leases.records import IMPORT_RUNNER, ClaimResponse, JobState, RunRecord
 from leaselib._leases.requests import ListRuns, Release
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._missing import doubt
 from leaselib._missing.kinds import is_one_off
-from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.run_requests import after_caller_left
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.reviews import SEARCHED_RUNS
 from leaselib._operations.selection import Selection

@@ -7,13 +7,13 @@ the slots from 03:00 to 05:00 have run.
 
 from __future__ import annotations
 
+from leaselib._job_rules.pause_plans import plan_own_pause
+from leaselib._job_rules.slots import read_schedule
 from leaselib._leases.metadata import Doubt, MissingRange
 from leaselib._leases.records import JobState
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._missing import doubt
 from leaselib._missing.kinds import is_one_off
-from leaselib._model.pause_plans import plan_own_pause
-from leaselib._model.slots import read_schedule
 from leaselib.cli._transfer.items import JobItem
 
 

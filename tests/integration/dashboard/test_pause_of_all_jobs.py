@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import At, Every
 from leaselib._formats.entries import EntryKind
+from leaselib._job_rules.handler_pauses import UNFINISHED
 from leaselib._leases.requests import PutEntry
-from leaselib._model.handler_pauses import UNFINISHED
 from tests.support.dashboard import fetch, forms_for, submit_form
 from tests.support.dashboards import dashboard
 from tests.support.interruptions import cut_off

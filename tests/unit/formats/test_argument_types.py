@@ -17,7 +17,7 @@ from leaselib import ConfigurationError
 from leaselib._config.arguments import check_arguments
 from leaselib._formats.argument_types import as_json
 from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._model.registry import StoredDefinition
+from leaselib._job_rules.registry import StoredDefinition
 from tests.support.typed_arguments import AS_JSON, TYPED, TYPES
 
 PARIS = ZoneInfo("Europe/Paris")

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib._formats.presence import Instance, InstanceInfo
+from leaselib._job_rules.fleet import Fleet
+from leaselib._job_rules.registry import StoredDefinition
 from leaselib._missing import kinds
-from leaselib._model.fleet import Fleet
-from leaselib._model.registry import StoredDefinition
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, stored_job
 

@@ -3,10 +3,10 @@
 import pytest
 
 from leaselib import Every
+from leaselib._job_rules.slots import next_slot_ms
 from leaselib._leases.metadata import MissingRange
 from leaselib._missing import ranges
 from leaselib._missing.work import MissingWork
-from leaselib._model.slots import next_slot_ms
 from tests.support.job_states import NOW, ONE_OFF, M, job, lost
 
 

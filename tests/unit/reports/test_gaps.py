@@ -2,9 +2,9 @@
 
 import pytest
 
+from leaselib._job_rules.registry import StoredDefinition
 from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.run_input import RunInput
-from leaselib._model.registry import StoredDefinition
 from leaselib._reports.gaps import find_gaps
 from leaselib._util.clock import to_ms
 from leaselib._wording.missing_work import SKIP_REASONS

@@ -5,8 +5,8 @@ import itertools
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, overview
+from leaselib._job_rules.registry import deletion, registrations_of
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS
-from leaselib._model.registry import deletion, registrations_of
 from leaselib._runtime.housekeeping import expiry, scan
 from leaselib._runtime.housekeeping import tidying as housekeeping
 from leaselib._runtime.housekeeping.overdue import find_overdue

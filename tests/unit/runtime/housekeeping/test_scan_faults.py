@@ -5,9 +5,9 @@ import pytest
 from leaselib import At, Every
 from leaselib._formats.entries import EntryKind
 from leaselib._formats.progress import RunKey
+from leaselib._job_rules.fleet import Fleet
+from leaselib._job_rules.registry import StoredDefinition
 from leaselib._leases.requests import GetJobStates, ListEntries, PutEntry, UpdateJobMetadata
-from leaselib._model.fleet import Fleet
-from leaselib._model.registry import StoredDefinition
 from leaselib._monitoring import overdue_queries
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, define
 from leaselib._runtime.housekeeping import scan, tidying

@@ -18,9 +18,9 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 
+from leaselib._job_rules.slots import is_waiting_one_off, schedule_of_run
 from leaselib._leases.metadata import MetadataChanges
 from leaselib._leases.records import CANCELLED_PREFIX, JobState, RunRecord
-from leaselib._model.slots import is_waiting_one_off, schedule_of_run
 from leaselib.schedules import At
 
 WITHDRAWN = CANCELLED_PREFIX + "the deletion of its job"

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from leaselib._job_rules.slots import latest_slot_ms
 from leaselib._leases import rules
 from leaselib._leases.job_facts import JobFacts
 from leaselib._leases.metadata import Pause
-from leaselib._model.slots import latest_slot_ms
 from leaselib.schedules import Schedule
 
 CLAIM_TRANSIT_MS = 500

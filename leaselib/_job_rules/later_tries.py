@@ -23,11 +23,11 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from leaselib._job_rules import run_requests
+from leaselib._job_rules.slots import schedule_of, schedule_of_run
 from leaselib._leases import rules
 from leaselib._leases.metadata import LAST_REQUEST_KEY, LaterTry, MetadataChanges, removal
 from leaselib._leases.records import JobState, RunRecord
-from leaselib._model import run_requests
-from leaselib._model.slots import schedule_of, schedule_of_run
 from leaselib.schedules import At, Schedule
 
 MAX_DOUBLED_DELAY_MS = 86_400_000

@@ -2,9 +2,9 @@
 
 import pytest
 
+from leaselib._job_rules.pauses import covered_from_ms, is_paused, next_run_ms, pause_end_ms, paused_periods
 from leaselib._leases.metadata import Pause
 from leaselib._leases.rules import MIN_TIME_MS
-from leaselib._model.pauses import covered_from_ms, is_paused, next_run_ms, pause_end_ms, paused_periods
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job
 
 AHEAD = 60 * M

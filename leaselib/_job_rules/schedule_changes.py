@@ -9,8 +9,8 @@ from __future__ import annotations
 from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Literal, NamedTuple
 
+from leaselib._job_rules.slots import read_schedule
 from leaselib._leases.records import JobState
-from leaselib._model.slots import read_schedule
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command

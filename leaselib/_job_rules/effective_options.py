@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 
 from leaselib._formats.decoding import skip_invalid
 from leaselib._formats.presence import InstanceInfo
+from leaselib._job_rules import registry
 from leaselib._leases.records import JobState
-from leaselib._model import registry
 
 DEFAULT_MAX_ATTEMPTS = 3
 DEFAULT_JITTER_MS = 1_000

@@ -6,9 +6,9 @@ write it again after a new one has started the job. So once a job has run, the n
 
 from __future__ import annotations
 
+from leaselib._job_rules import run_requests
 from leaselib._leases.records import JobState
 from leaselib._leases.rules import MIN_TIME_MS
-from leaselib._model import run_requests
 
 PICKUP_MS = 10_000
 """How long the instances get to notice a new run request."""

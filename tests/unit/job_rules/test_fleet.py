@@ -7,9 +7,9 @@ import pytest
 
 from leaselib._formats.entries import Entry, short_digest
 from leaselib._formats.presence import Instance, InstanceInfo
+from leaselib._job_rules.fleet import Fleet
+from leaselib._job_rules.handler_pauses import PausesByHandler
 from leaselib._leases.metadata import Pause
-from leaselib._model.fleet import Fleet
-from leaselib._model.handler_pauses import PausesByHandler
 from leaselib._util.clock import from_ms
 from leaselib.stores._instances import Registry, build_instances
 from tests.support.job_states import NOW, M, registered

@@ -7,8 +7,8 @@ from datetime import datetime
 from functools import lru_cache
 
 from leaselib._formats.decoding import DECODE_ERRORS
+from leaselib._job_rules import registry
 from leaselib._leases.records import JobState, RunRecord
-from leaselib._model import registry
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At, Schedule, parse_schedule

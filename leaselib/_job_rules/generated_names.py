@@ -20,8 +20,8 @@ from __future__ import annotations
 import re
 import zlib
 
+from leaselib._job_rules.registry import VERSION_LENGTH
 from leaselib._leases.records import JobState
-from leaselib._model.registry import VERSION_LENGTH
 from leaselib._util.validation import MAX_NAME_LENGTH
 
 _SERIAL_DIGITS, _RANDOM_DIGITS, _CHECKSUM_DIGITS = 8, 18, 6

@@ -5,9 +5,9 @@ import pytest
 from leaselib._formats.decoding import DECODE_ERRORS
 from leaselib._formats.entries import Entry
 from leaselib._formats.presence import InstanceInfo
+from leaselib._job_rules import registry
+from leaselib._job_rules.slots import schedule_text_of
 from leaselib._leases.run_input import RunInput
-from leaselib._model import registry
-from leaselib._model.slots import schedule_text_of
 from tests.support.job_states import NOW, M, job, registered, run, stored_job
 
 INSTANCE = InstanceInfo("web", "1.0", 4, 0, group="group")

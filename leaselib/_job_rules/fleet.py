@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 
 from leaselib._formats.entries import short_digest
 from leaselib._formats.presence import HANDLER_PREFIX, Instance, InstanceInfo
+from leaselib._job_rules.effective_options import HandlerOptions, options_of_handler
+from leaselib._job_rules.handler_pauses import PausesByHandler
+from leaselib._job_rules.registry import Registration, newest_with_handler, registrations_of
 from leaselib._leases.metadata import Pause
-from leaselib._model.effective_options import HandlerOptions, options_of_handler
-from leaselib._model.handler_pauses import PausesByHandler
-from leaselib._model.registry import Registration, newest_with_handler, registrations_of
 
 _EMPTY_GROUP = short_digest("[]")
 """The group of the instances that started without jobs in code. Unrelated applications can share this group."""

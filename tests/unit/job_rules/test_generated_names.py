@@ -7,8 +7,8 @@ from datetime import datetime, timezone
 import pytest
 
 from leaselib import At, Scheduler
+from leaselib._job_rules.generated_names import build, shorten, split, was_enqueued
 from leaselib._leases.records import JobState
-from leaselib._model.generated_names import build, shorten, split, was_enqueued
 
 SOON = At(datetime(2100, 1, 1, tzinfo=timezone.utc))
 

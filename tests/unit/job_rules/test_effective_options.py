@@ -8,9 +8,9 @@ import pytest
 from leaselib import At, Every, Scheduler, overview
 from leaselib._formats.entries import EntryKind
 from leaselib._formats.presence import InstanceInfo
+from leaselib._job_rules.effective_options import HandlerOptions, RecordedOptions, read_options
+from leaselib._job_rules.fleet import Fleet
 from leaselib._leases.requests import PutEntry
-from leaselib._model.effective_options import HandlerOptions, RecordedOptions, read_options
-from leaselib._model.fleet import Fleet
 from leaselib.testing import Simulation
 from tests.support.waiting import until
 

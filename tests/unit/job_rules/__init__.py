@@ -1,0 +1,1 @@
+"""Tests of leaselib._job_rules."""

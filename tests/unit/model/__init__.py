@@ -1,1 +1,0 @@
-"""Tests of stored values and their encodings."""
