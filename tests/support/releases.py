@@ -57,7 +57,7 @@ RELEASES = (
     RELEASE_2_0,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
-MOVED_FOLDERS = [
+MOVED_IN_2_0 = [
     ("_model", "_leases"),
     ("_model/missing", "_missing"),
     ("_model", "_missing"),
@@ -66,7 +66,21 @@ MOVED_FOLDERS = [
     ("_housekeeping", "_runtime/housekeeping"),
     ("_operations/transfer", "cli/_transfer"),
 ]
-"""The folders that modules had before 2.0, and have now."""
+"""The old and the new path of each folder or module that has moved."""
+MOVED_IN_2_1 = [
+    ("_model", "_job_rules"),
+    ("cli/_transfer", "_transfer"),
+    ("_leases/checkpoints.py", "_formats/checkpoints.py"),
+    ("_leases/decoding.py", "_formats/decoding.py"),
+    ("_leases/diagnostics.py", "_formats/diagnostics.py"),
+    ("_leases/entries.py", "_formats/audit.py"),
+    ("_leases/entries.py", "_formats/entries.py"),
+    ("_leases/entries.py", "_formats/presence.py"),
+    ("_leases/entries.py", "_formats/progress.py"),
+    ("_missing/texts.py", "_wording/missing_work.py"),
+    ("_monitoring/display.py", "_reports/display.py"),
+    ("_monitoring/remedies.py", "_wording/remedies.py"),
+]
 _MODULE_ALIAS = "sys.modules[__name__] = moved"
 _PACKAGE_ALIAS = "def __getattr__(name): return getattr(moved, name)"
 
@@ -88,16 +102,19 @@ def _extract_once(commit: str) -> Path:
     target = Path(at_session_end.enter_context(tempfile.TemporaryDirectory(prefix="leaselib-release-")))
     with zipfile.ZipFile(io.BytesIO(output)) as archive:
         archive.extractall(target)
-    if not (target / "leaselib" / "_leases").exists():  # From 2.0 on, a release has today's folders.
-        _add_current_module_names(target / "leaselib")
+    package = target / "leaselib"
+    if not (package / "_leases").exists():
+        _add_later_module_names(package, MOVED_IN_2_0)
+    if not (package / "_formats").exists():
+        _add_later_module_names(package, MOVED_IN_2_1)
     return target
 
 
-def _add_current_module_names(package: Path) -> None:
-    """Let today's harnesses import a release's private modules from the folders that they have moved to."""
-    for old_folder, new_folder in MOVED_FOLDERS:
-        for old in sorted((package / old_folder).rglob("*.py")):
-            new = package / new_folder / old.relative_to(package / old_folder)
+def _add_later_module_names(package: Path, moves: list[tuple[str, str]]) -> None:
+    """Let today's harnesses import a release's private modules from the paths that they have moved to."""
+    for old_path, new_path in moves:
+        for old in sorted(package.glob(old_path if old_path.endswith(".py") else f"{old_path}/**/*.py")):
+            new = package / new_path / old.relative_to(package / old_path)
             name = ".".join(old.relative_to(package.parent).with_suffix("").parts).removesuffix(".__init__")
             if not new.exists():
                 new.parent.mkdir(parents=True, exist_ok=True)

@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib._leases.records import epoch_ms
-from leaselib.cli._transfer.codec import encode_line
-from leaselib.cli._transfer.items import Header
+from leaselib._transfer.codec import encode_line
+from leaselib._transfer.items import Header
 
 
 @pytest.fixture

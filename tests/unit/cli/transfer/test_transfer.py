@@ -15,9 +15,9 @@ from leaselib._leases.run_input import RunInput
 from leaselib._missing.work import MissingWork
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
+from leaselib._transfer.exporting import STILL_RUNNING, ExportResult, export_lines
+from leaselib._transfer.importing import TURN_MS
 from leaselib._util.clock import from_ms, to_ms
-from leaselib.cli._transfer.exporting import STILL_RUNNING, ExportResult, export_lines
-from leaselib.cli._transfer.importing import TURN_MS
 from tests.support.core_scenarios import SLOT_MS
 from tests.support.harness import Work, World, spec
 from tests.support.incidents import rerun_of_a_lost_slot

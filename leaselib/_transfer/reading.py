@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple, cast
 
-from leaselib.cli._transfer.codec import decode_line, encode_line
-from leaselib.cli._transfer.items import End, Header, Item, JobItem
+from leaselib._transfer.codec import decode_line, encode_line
+from leaselib._transfer.items import End, Header, Item, JobItem
 from leaselib.errors import ConfigurationError
 
 MAX_LINE_LENGTH = 16 * 1024 * 1024

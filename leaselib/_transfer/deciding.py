@@ -19,9 +19,9 @@ from leaselib._operations.selection import Selection
 from leaselib._operations.storage import Storage, read_handler_pauses, send_all
 from leaselib._operations.stored_jobs.put_planning import current_definition, plan_delete
 from leaselib._operations.updates import Change, Plan, Result, update_job
-from leaselib.cli._transfer.items import JobItem, RunItem
-from leaselib.cli._transfer.recovering import all_jobs
-from leaselib.cli._transfer.restoring import run_requests
+from leaselib._transfer.items import JobItem, RunItem
+from leaselib._transfer.recovering import all_jobs
+from leaselib._transfer.restoring import run_requests
 from leaselib.errors import StoreError
 
 

@@ -25,9 +25,9 @@ from leaselib._missing import doubt, edits
 from leaselib._operations.repair.queueing import queue_changes
 from leaselib._operations.stored_jobs.put_planning import new_version, plan_put
 from leaselib._operations.updates import Change
+from leaselib._transfer.exporting import job_item
+from leaselib._transfer.items import JobItem, RunItem, StoredItem
 from leaselib._util.clock import from_ms
-from leaselib.cli._transfer.exporting import job_item
-from leaselib.cli._transfer.items import JobItem, RunItem, StoredItem
 from leaselib.errors import ConfigurationError
 from leaselib.schedules import At
 

@@ -14,7 +14,7 @@ from leaselib._leases.records import JobState
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._missing import doubt
 from leaselib._missing.kinds import is_one_off
-from leaselib.cli._transfer.items import JobItem
+from leaselib._transfer.items import JobItem
 
 
 def can_merge(job: JobItem, state: JobState, backup_ms: int, emptied_ms: int) -> bool:

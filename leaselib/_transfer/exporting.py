@@ -26,10 +26,7 @@ from leaselib._operations.results import JobErrors
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_handler_pauses
-from leaselib._util.batching import batched
-from leaselib._util.clock import to_ms
-from leaselib._wording.remedies import MALFORMED_DEFINITION_ADVICE
-from leaselib.cli._transfer.items import (
+from leaselib._transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
     End,
     HandlerItem,
@@ -39,6 +36,9 @@ from leaselib.cli._transfer.items import (
     RunItem,
     StoredItem,
 )
+from leaselib._util.batching import batched
+from leaselib._util.clock import to_ms
+from leaselib._wording.remedies import MALFORMED_DEFINITION_ADVICE
 from leaselib.errors import StoreError
 
 FIRST_SEARCHED_RUNS = 20

@@ -29,13 +29,13 @@ from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_handler_pauses, send_all, walk_index
 from leaselib._operations.stored_jobs.put_planning import current_definition, new_version
 from leaselib._operations.updates import Change, Result, update_jobs
+from leaselib._transfer import merging
+from leaselib._transfer.exporting import STILL_RUNNING
+from leaselib._transfer.importing import Importer, ImportResult
+from leaselib._transfer.items import HandlerItem, Item, JobItem, RunItem
+from leaselib._transfer.reading import CheckedExport
+from leaselib._transfer.restoring import ConflictError, completion_requests, has_settings, plan_restore
 from leaselib._util.batching import batched
-from leaselib.cli._transfer import merging
-from leaselib.cli._transfer.exporting import STILL_RUNNING
-from leaselib.cli._transfer.importing import Importer, ImportResult
-from leaselib.cli._transfer.items import HandlerItem, Item, JobItem, RunItem
-from leaselib.cli._transfer.reading import CheckedExport
-from leaselib.cli._transfer.restoring import ConflictError, completion_requests, has_settings, plan_restore
 from leaselib.errors import LeaselibError, StoreError
 
 

@@ -28,19 +28,19 @@ from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import BYTES_PER_BATCH, JOBS_PER_QUERY, read_handler_pauses
 from leaselib._operations.updates import Change, Result, update_jobs
-from leaselib._util import clock, randomness
-from leaselib._util.batching import batched_by_bytes
-from leaselib._util.logs import get_logger
-from leaselib.cli._transfer.codec import encode_line
-from leaselib.cli._transfer.items import HandlerItem, Item, JobItem
-from leaselib.cli._transfer.reading import CheckedExport
-from leaselib.cli._transfer.restoring import (
+from leaselib._transfer.codec import encode_line
+from leaselib._transfer.items import HandlerItem, Item, JobItem
+from leaselib._transfer.reading import CheckedExport
+from leaselib._transfer.restoring import (
     ConflictError,
     check_missing,
     is_restored,
     plan_restore,
     run_requests,
 )
+from leaselib._util import clock, randomness
+from leaselib._util.batching import batched_by_bytes
+from leaselib._util.logs import get_logger
 from leaselib.errors import LeaselibError, StoreError
 from leaselib.schedules import At
 

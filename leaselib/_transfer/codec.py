@@ -27,8 +27,8 @@ from leaselib._leases.metadata import (
 from leaselib._leases.records import truncate_error
 from leaselib._operations.action import clean_reason
 from leaselib._operations.manual_runs.refusals import MAX_PENDING_REQUESTS
-from leaselib.cli._transfer.fields import Fields
-from leaselib.cli._transfer.items import (
+from leaselib._transfer.fields import Fields
+from leaselib._transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
     End,
     HandlerItem,
