@@ -72,7 +72,7 @@ class LastRestore(NamedTuple):
         return cls(fields["stage"], required(fields["since_ms"], int), required(fields["unknown_until_ms"], int))
 
 
-class Release(NamedTuple):
+class HoldRelease(NamedTuple):
     """The jobs for which the hold has ended at `at_ms`: one job, or those of a handler and name prefix.
 
     A job in code has the empty text as its handler.
@@ -92,7 +92,7 @@ class Release(NamedTuple):
         return json.dumps(self._asdict())
 
     @classmethod
-    def decode(cls, text: str) -> Release:
+    def decode(cls, text: str) -> HoldRelease:
         """Parse an entry text, or raise one of `DECODE_ERRORS`."""
         fields = required(json.loads(text), dict)
         job, handler = optional(fields["job"], str), optional(fields["handler"], str)
@@ -118,7 +118,7 @@ class PausesByHandler:
         release_texts = [texts.pop(name) for name in sorted(texts) if name.startswith(RELEASE_PREFIX)]
         self.own = dict(skip_invalid(lambda name: (name, Pause.decode(texts[name])), texts))
         self.hold = self.own.pop(HOLD, None)
-        self.releases = list(skip_invalid(Release.decode, release_texts))
+        self.releases = list(skip_invalid(HoldRelease.decode, release_texts))
         actions: tuple[ActionOnAllJobs, ...] = () if mark is None else ("pause", "resume")
         self.unfinished = next((action for action in actions if mark == encode_mark(action, self.hold)), None)
         self._release_by_job = {release.job: release for release in self.releases if release.job is not None}

@@ -1,8 +1,8 @@
 """Decide whether all jobs are paused, or only some of them, for `status` and the dashboard.
 
 A pause of all jobs and its resume both write to each job, so either can stop halfway, as when a web server ends the
-request. The action's mark shows that (see `_job_rules.handler_pauses`). An import and release 2.0.0 write no mark, so the
-jobs that have been read are examined too.
+request. The action's mark shows that (see `_job_rules.handler_pauses`). An import and release 2.0.0 write no mark, so
+the jobs that have been read are examined too.
 """
 
 from __future__ import annotations

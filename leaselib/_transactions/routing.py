@@ -88,6 +88,6 @@ class Route:
         callback, _ = journal.last_change(self._store, name)
         if isinstance(callback, journal.Joined):
             return None
-        if isinstance(callback, journal.Call) and callback.commit is None:
+        if isinstance(callback, journal.WaitingCall) and callback.commit is None:
             return callback.transaction
         return self.follow()

@@ -71,7 +71,7 @@ def _work_of(state: JobState) -> Iterator[Work]:
         yield Work(state, MissingRange(found.due_ms, found.due_ms, "", 1), status, found.is_gone)
 
 
-class Decision(NamedTuple):
+class ReviewDecision(NamedTuple):
     """Whether to release or drop work, and which work of each job. `slot_ms` narrows that to one slot."""
 
     releases: bool
@@ -82,7 +82,7 @@ class Decision(NamedTuple):
 class Decisions(BulkActions):
     """Releases or drops work on behalf of one actor."""
 
-    def decide(self, selection: Selection, decision: Decision) -> BulkResult:
+    def decide(self, selection: Selection, decision: ReviewDecision) -> BulkResult:
         """Apply a decision to the jobs that the selection names."""
         pauses = read_handler_pauses(self._store, self._timeout)
 
@@ -112,7 +112,7 @@ class Decisions(BulkActions):
             self._audit(entry._replace(slot_ms=decision.slot_ms))
         return self._apply(selection, selection.names or (), plan, write)
 
-    def _continue_from_checkpoint(self, state: JobState, decision: Decision, pauses: PausesByHandler) -> None:
+    def _continue_from_checkpoint(self, state: JobState, decision: ReviewDecision, pauses: PausesByHandler) -> None:
         """Record a rerun that was handed over with the saved checkpoint, so that an instance takes it over.
 
         The slot leaves the doubt only afterwards. If the release is interrupted and repeated, it finds this rerun.
@@ -144,7 +144,7 @@ class Decisions(BulkActions):
             )
 
 
-def _covered_checkpoint(state: JobState, decision: Decision) -> SavedCheckpoint | None:
+def _covered_checkpoint(state: JobState, decision: ReviewDecision) -> SavedCheckpoint | None:
     found = doubt.of_job(state)
     if found is None or found.checkpoint is None or decision.slot_ms not in (None, found.checkpoint.slot_ms):
         return None

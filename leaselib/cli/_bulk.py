@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from leaselib._operations.bulk import BulkActions, BulkResult, Observer
 from leaselib._operations.results import JobErrors
 from leaselib._operations.selection import Selection
-from leaselib.cli._interaction import Progress
+from leaselib.cli._interaction import ProgressDisplay
 from leaselib.cli._output import ExitCode, print_error, print_text
 from leaselib.errors import ConfigurationError
 from leaselib.stores import Store
@@ -71,7 +71,7 @@ def bulk_actions(store: Store, args: argparse.Namespace, observer: Observer | No
             observer(job, was_changed)
 
     try:
-        with Progress() as progress:
+        with ProgressDisplay() as progress:
             yield BulkActions(store, actor=args.actor, reason=args.reason, timeout=args.timeout, observer=observe)
     except BaseException:
         if changed:

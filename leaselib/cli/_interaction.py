@@ -36,7 +36,7 @@ def agrees(args: argparse.Namespace, question: str) -> bool:
     return False
 
 
-class Progress:
+class ProgressDisplay:
     """Shows how far a long command has got: in place on a terminal, and otherwise as an occasional line."""
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class Progress:
         self._must_clear = False
         self._last_text: str | None = None
 
-    def __enter__(self) -> Progress:
+    def __enter__(self) -> ProgressDisplay:
         return self
 
     def __exit__(self, *exception: object) -> None:

@@ -7,7 +7,7 @@ import argparse
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.waiting_tries import WaitingTries, read_waiting_tries
 from leaselib._reports.display import describe_deleted_tries, describe_started_tries, pluralize
-from leaselib.cli._interaction import Progress, agrees, confirm
+from leaselib.cli._interaction import ProgressDisplay, agrees, confirm
 from leaselib.cli._output import ExitCode, print_error, print_json, print_text
 from leaselib.cli._rendering.waiting_tries import print_waiting_tries
 from leaselib.stores import Store
@@ -46,7 +46,7 @@ def cancel_tries(store: Store, args: argparse.Namespace) -> ExitCode:
 
 
 def _list_tries(store: Store, args: argparse.Namespace, prefix: str = "") -> WaitingTries:
-    with Progress() as progress:
+    with ProgressDisplay() as progress:
 
         def show(read: int, total: int) -> None:
             progress.show(f"Searched {read:,} of {total:,} waiting jobs.")

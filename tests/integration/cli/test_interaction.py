@@ -18,7 +18,7 @@ def test_progress_on_a_terminal_is_shown_in_place_and_removed(monkeypatch):
     terminal.isatty = lambda: True
     monkeypatch.setattr(sys, "stderr", terminal)
     monkeypatch.setattr(_interaction, "TERMINAL_INTERVAL_MS", 0)
-    with _interaction.Progress() as progress:
+    with _interaction.ProgressDisplay() as progress:
         progress.show("one")
         progress.show("two")
     assert terminal.getvalue().split("\r\x1b[K") == ["", "one", "two", ""]
@@ -26,7 +26,7 @@ def test_progress_on_a_terminal_is_shown_in_place_and_removed(monkeypatch):
 
 def test_progress_in_a_log_has_a_line_only_when_it_changes(monkeypatch, capsys):
     monkeypatch.setattr(_interaction, "LOG_INTERVAL_MS", 0)
-    with _interaction.Progress() as progress:
+    with _interaction.ProgressDisplay() as progress:
         for text in ("one", "one", "two", "two", "one"):
             progress.show(text)
     assert capsys.readouterr().err.split() == ["one", "two", "one"]

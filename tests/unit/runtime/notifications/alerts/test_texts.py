@@ -9,7 +9,7 @@ import pytest
 
 from leaselib import Event
 from leaselib._leases.records import IMPORT_RUNNER
-from leaselib._runtime.notifications.alerts.findings import Findings
+from leaselib._runtime.notifications.alerts.findings import RemainingProblem
 from leaselib._runtime.notifications.alerts.texts import Incident, build_alert, format_alert
 from leaselib._wording.exception_text import capture_failure
 from leaselib._wording.missing_work import NEEDS_NO_RERUN
@@ -66,7 +66,7 @@ def test_alert_about_a_lock_says_to_end_the_transaction():
 )
 def test_alert_counts_the_jobs_that_it_cannot_list(count, is_delayed, phrase):
     alert = alert_for("failed")._replace(jobs=tuple(f"mail:{number}" for number in range(count)))
-    _, text = format_alert(alert, Findings(alert.jobs), was_delayed=is_delayed, may_be_outdated=is_delayed)
+    _, text = format_alert(alert, RemainingProblem(alert.jobs), was_delayed=is_delayed, may_be_outdated=is_delayed)
     assert phrase in text
 
 
@@ -83,6 +83,6 @@ def test_alert_hides_any_password_to_the_end_of_its_line(quote):
 @pytest.mark.parametrize(("name", "reason"), [("failed", None), ("lost", "timeout")])
 def test_delayed_alert_keeps_its_kind_but_does_not_name_the_exception_of_a_job_that_has_recovered(name, reason):
     alert = alert_for(name, reason, failure=capture_failure(KeyError()), handler="remind")
-    findings = Findings(affected_jobs=("other",))
+    findings = RemainingProblem(affected_jobs=("other",))
     subject, _ = format_alert(alert, findings, was_delayed=True, may_be_outdated=True)
     assert subject == ("remind failed" if name == "failed" else alert.subject)
