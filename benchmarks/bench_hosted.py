@@ -1,6 +1,6 @@
 """Compare the throughput on stores that are as slow as hosted ones. Requires Linux and a C compiler.
 
-    python benchmarks/bench_hosted.py [--stores sqlite redis postgres] [--rounds 3] [--seconds 3] [--release 2.0.0]
+    python benchmarks/bench_hosted.py [--stores sqlite redis postgres] [--rounds 3] [--seconds 3]
 
 Redis and PostgreSQL are 20 ms away, and each of SQLite's flushes takes 5 ms longer. Every library has ten threads.
 """
@@ -12,22 +12,20 @@ import contextlib
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
 from bench_requests import ROUND_TRIP_S
 from harness.common import (
     BENCHMARKS,
-    PROJECT,
-    RELEASES,
+    Rounds,
     markdown_table,
     measure_rounds,
     median_figures,
     number,
     positive,
     proxied,
-    release_source,
     require_packages,
     store_url,
     versions,
@@ -61,52 +59,50 @@ def slowed(kind: str, url: str, folder: Path) -> Iterator[tuple[str, Path | None
         yield distant_url, None
 
 
-def runs_per_second(programs: tuple[Program, ...], kind: str, url: str, jobs: int, seconds: int, source: Path) -> float:
+def runs_per_second(programs: tuple[Program, ...], kind: str, url: str, jobs: int, seconds: int) -> float:
     """Run a library on a slowed store, and return its rate from shortly after its first run."""
     with tempfile.TemporaryDirectory() as folder, slowed(kind, url, Path(folder)) as (slow_url, preload):
         runs = Path(folder, "runs")
-        with running(programs, kind, slow_url, jobs, runs, source, preload):
+        with running(programs, kind, slow_url, jobs, runs, preload=preload):
             wait_until(lambda: runs.stat().st_size, runs)
             began = time.time() + WARM_UP_S
             time.sleep(WARM_UP_S + seconds)
         return sum(began <= start.at < began + seconds for start in read_starts(runs)) / seconds
 
 
-def measure(kind: str, server: str, library: str, seconds: int, source: Path) -> Figures:
-    """Measure with more work than any library can do, and with the `leaselib` package that is in `source`."""
+def measure(kind: str, server: str, library: str, seconds: int) -> Figures:
+    """Measure with more work than any library can do."""
     queue = QUEUES[library]
     with empty_store(kind, server) as url:
         backlog = fastest_rate(kind) * (WARM_UP_S + seconds + 1)
         queue.fill(kind, url, backlog)
-        one_offs = runs_per_second((queue.worker,), kind, url, backlog, seconds, source)
+        one_offs = runs_per_second((queue.worker,), kind, url, backlog, seconds)
     with empty_store(kind, server) as url:
         queue.fill(kind, url, 0)  # This creates the tables, which is slow from a distance.
         due = fastest_rate(kind) * 3 // 2
-        scheduled = runs_per_second(LIBRARIES[library].programs, kind, url, due, seconds, source)
+        scheduled = runs_per_second(LIBRARIES[library].programs, kind, url, due, seconds)
     return {"one_offs": one_offs, "scheduled": scheduled}
 
 
-def hosted_table(servers: Mapping[str, str], rounds: int, seconds: int = SECONDS, release: str | None = None) -> str:
-    with contextlib.ExitStack() as stack:
-        contenders = {"leaselib": ("leaselib", PROJECT)}
-        if release is not None:
-            contenders[f"leaselib {release}"] = ("leaselib", stack.enter_context(release_source(release)))
-        contenders |= {LIBRARIES[peer].title: (peer, PROJECT) for peer in PACKAGES}
-        measurements = {
-            (kind, title): partial(measure, kind, server, library, seconds, source)
-            for kind, server in servers.items()
-            for title, (library, source) in contenders.items()
-            if kind in LIBRARIES[library].stores
-        }
-        results = measure_rounds(measurements, rounds)
-    rows = [
-        [KINDS[kind], title, *(_cell(column, their_rounds, results[kind, "leaselib"]) for column in COLUMNS)]
-        for (kind, title), their_rounds in results.items()
-    ]
+def compare(servers: Mapping[str, str], rounds: int, seconds: int = SECONDS) -> Rounds:
+    measurements = {
+        (kind, library): partial(measure, kind, server, library, seconds)
+        for kind, server in servers.items()
+        for library in ("leaselib", *PACKAGES)
+        if kind in LIBRARIES[library].stores
+    }
+    return measure_rounds(measurements, rounds)
+
+
+def hosted_table(results: Rounds) -> str:
+    rows = []
+    for (kind, library), their_rounds in results.items():
+        cells = [_cell(column, their_rounds, results[kind, "leaselib"]) for column in COLUMNS]
+        rows.append([KINDS[kind], LIBRARIES[library].title, *cells])
     return markdown_table(["Store", "Library", *COLUMNS.values()], rows, text_columns=2)
 
 
-def _cell(column: str, their_rounds: list[Figures], our_rounds: list[Figures]) -> str:
+def _cell(column: str, their_rounds: Sequence[Figures], our_rounds: Sequence[Figures]) -> str:
     """Format a median. Add another library's ratio to leaselib, and that ratio's range over the rounds."""
     rate = median_figures(their_rounds)[column]
     if their_rounds is our_rounds:
@@ -121,13 +117,12 @@ def main() -> None:
     parser.add_argument("--stores", nargs="+", choices=KINDS, default=list(KINDS))
     parser.add_argument("--rounds", type=positive, default=3)
     parser.add_argument("--seconds", type=positive, default=SECONDS, help="The length of each measurement.")
-    parser.add_argument("--release", choices=RELEASES, help="Also measure this earlier release.")
     options = parser.parse_args()
     require_packages(PACKAGES)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
         print(versions(servers, *PACKAGES), flush=True)
-        print(hosted_table(servers, options.rounds, options.seconds, options.release))
+        print(hosted_table(compare(servers, options.rounds, options.seconds)))
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ from functools import partial
 from harness.chart import Column, Row, draw
 from harness.common import (
     STORES,
+    Rounds,
     markdown_table,
     measure_rounds,
     median_figures,
@@ -63,33 +64,33 @@ CHART_NOTES = [
 ]
 
 
-def compare_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:
-    """Measure jobs that are due every second. Duplicates are counted once, because they are not a matter of speed."""
+def measure_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Rounds:
+    """Measure jobs that are due every second."""
     pairs = _pairs(servers, peers, lambda kind, name: kind in LIBRARIES[name].stores)
     measurements = {
         (kind, name): partial(_measure_scheduled, kind, name, servers[kind], Throughput(name, kind, servers[kind]))
         for kind, name in pairs
     }
-    results = summarize_rounds(measure_rounds(measurements, rounds))
+    return measure_rounds(measurements, rounds)
+
+
+def summarize_rounds(rounds: Rounds) -> Results:
+    """Return the medians, with the range of each library's ratio to leaselib's throughput in the same round."""
+    results = {}
+    for (kind, name), their_rounds in rounds.items():
+        our_rounds = rounds[kind, "leaselib"]
+        ratios = [theirs["runs"] / ours["runs"] for theirs, ours in zip(their_rounds, our_rounds, strict=True)]
+        results[kind, name] = median_figures(their_rounds) | {"min_ratio": min(ratios), "max_ratio": max(ratios)}
+    return results
+
+
+def summarize_with_duplicates(servers: Mapping[str, str], rounds: Rounds) -> Results:
+    """Summarize the rounds, and count the duplicates of two instances. Once is enough, as speed does not matter."""
+    results = summarize_rounds(rounds)
     for (kind, name), figures in results.items():
         if kind != "memory":
             both = measure(name, kind, servers[kind], 20, SECONDS, instances=2)
             figures.update(slots=both["slots"], twice=both["twice"])
-    return results
-
-
-def summarize_rounds(rounds: Mapping[tuple[str, str], Sequence[Figures]]) -> Results:
-    """Return the medians, with the range of each library's ratio to leaselib's throughput in the same round.
-
-    If `STORED` was measured, the range of the ratio to it is added too.
-    """
-    results = {}
-    for (kind, name), their_rounds in rounds.items():
-        figures = results[kind, name] = median_figures(their_rounds)
-        for baseline, key in (("leaselib", "ratio"), (STORED, "stored_ratio")):
-            if our_rounds := rounds.get((kind, baseline)):
-                ratios = [theirs["runs"] / ours["runs"] for theirs, ours in zip(their_rounds, our_rounds, strict=True)]
-                figures.update({f"min_{key}": min(ratios), f"max_{key}": max(ratios)})
     return results
 
 
@@ -175,7 +176,8 @@ def main() -> None:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores.split(",")}
         print(versions(servers, *PACKAGES, "rq"))
         if "scheduled" in options.parts:
-            print(scheduled_table(compare_scheduled(servers, peers, options.rounds)))
+            rounds = measure_scheduled(servers, peers, options.rounds)
+            print(scheduled_table(summarize_with_duplicates(servers, rounds)))
         if "one-offs" in options.parts:
             print(one_off_table(compare_one_offs(servers, peers, options.rounds)))
 

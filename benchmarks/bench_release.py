@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-import bench_commit
+import bench_writes
 from bench_peers import THROUGHPUT_SECONDS
 from harness.common import (
     PREVIOUS_VERSION,
@@ -33,6 +33,7 @@ from harness.common import (
     store_url,
 )
 from harness.processes import Figures, Throughput, measure_backlog
+from harness.writes import WORKS
 
 CURRENT = "current"
 ROUNDS = 9
@@ -68,9 +69,9 @@ def one_offs(kind: str, server: str, source: Path) -> Figures:
 
 
 def commit(kind: str, server: str, source: Path) -> Figures:
-    jobs = bench_commit.JOBS
-    commit_ms = bench_commit.measure(kind, server, "leaselib", source, [jobs])[str(jobs)]
-    return {"Jobs of one commit": jobs / commit_ms * 1000}
+    work, is_distant = "large-commit", kind in ("redis", "postgres")
+    figures = bench_writes.run_program(work, "leaselib", kind, server, is_distant=is_distant, source=source)
+    return {"Jobs of one commit": WORKS[work].jobs / figures["ms"] * 1000}
 
 
 def fixed_load(measure: Callable[[str, str, Path], Figures]) -> Load:
@@ -136,7 +137,7 @@ def main() -> None:
     )
     options = parser.parse_args()
     if "commit" in options.loads:
-        require_packages(bench_commit.PACKAGES)
+        require_packages(["django"])
     loads = LOADS | {"scheduled": partial(scheduled, seconds=options.seconds)}
     print(f"The load average before the measurement was {os.getloadavg()[0]:.1f}.", flush=True)
     with contextlib.ExitStack() as stack:

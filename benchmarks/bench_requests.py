@@ -1,6 +1,6 @@
 """Measure what a web request pays to create or read a job, and how soon a job that is due now starts. Requires Linux.
 
-    python benchmarks/bench_requests.py [--stores redis postgres] [--rounds 3] [--seconds 2] [--threads 16] [--large N]
+    python benchmarks/bench_requests.py [--stores redis postgres] [--rounds 3] [--seconds 2] [--threads 16]
 
 README.md explains the figures. The requests, the worker and the proxy that delays the store are separate processes.
 """
@@ -32,11 +32,8 @@ from harness.common import (
     store_url,
     versions,
 )
-from harness.copies import copy_name, fill_with_copies
 from harness.libraries import RUNS_FILE, WEB_APPS, Enqueue
 from harness.processes import Figures, empty_store, read_starts, running, wait_until
-
-from leaselib import Scheduler
 
 KINDS = ("redis", "postgres")
 PEERS = ("huey", "procrastinate")
@@ -48,8 +45,6 @@ LATER_S = 3_600
 STARTS = 9
 START_GAP_S = (0.15, 0.45)
 """Jobs that are due now are created at random intervals, so that they meet the worker's polls at different points."""
-FEW_JOBS, MANY_JOBS = 1_000, 1_000_000
-VIEWS = 1_000
 CALL_COLUMNS = {
     f"{call}_{figure}": f"{call.capitalize()}, {figure} (ms)"
     for call in ("enqueue", "debounce", "view")
@@ -132,35 +127,8 @@ def measure(kind: str, library: str, server: str, threads: int, seconds: int) ->
         return figures
 
 
-def time_view_ms(scheduler: Scheduler, jobs: int) -> float:
-    name = copy_name(random.randint(1, jobs))
-    began_s = time.perf_counter()
-    state = scheduler.view(name).state
-    duration_ms = (time.perf_counter() - began_s) * 1000
-    assert state == "waiting", state
-    return duration_ms
-
-
-def compare_sizes(kind: str, large: int) -> list[float]:
-    """Return the median duration of `view` in a small and a large store. Calls are mixed, so both see the same load."""
-    with contextlib.ExitStack() as stack:
-        schedulers = {}
-        for jobs in (FEW_JOBS, large):
-            url = stack.enter_context(store_url(kind))
-            fill_with_copies(kind, url, jobs)
-            scheduler = Scheduler(url)
-            stack.callback(scheduler.store.close)
-            schedulers[scheduler] = jobs
-        durations_ms = {scheduler: [] for scheduler in schedulers}
-        for scheduler in random.choices(list(schedulers), k=VIEWS):
-            durations_ms[scheduler].append(time_view_ms(scheduler, schedulers[scheduler]))
-    return [statistics.median(each) for each in durations_ms.values()]
-
-
-def requests_tables(
-    servers: Mapping[str, str], rounds: int, threads: int = THREADS, seconds: int = SECONDS, large: int = MANY_JOBS
-) -> str:
-    """Measure each library on those of the servers that it supports, and then `view` in a large store."""
+def requests_tables(servers: Mapping[str, str], rounds: int, threads: int = THREADS, seconds: int = SECONDS) -> str:
+    """Measure each library on those of the servers that it supports."""
     measurements = {
         (STORES[kind], library): partial(measure, kind, library, server, threads, seconds)
         for kind, server in servers.items()
@@ -175,13 +143,6 @@ def requests_tables(
             for titles, figures in results.items()
         ]
         tables.append(markdown_table(["Store", "Library", *columns.values()], rows, text_columns=2))
-    rows = []
-    for kind in servers:
-        few_ms, many_ms = compare_sizes(kind, large)
-        rows.append(
-            [STORES[kind], number(few_ms), f"{number(many_ms)} ({number(many_ms / few_ms)}\N{MULTIPLICATION SIGN})"]
-        )
-    tables.append(markdown_table(["Store", *(f"View among {jobs:,} jobs (ms)" for jobs in (FEW_JOBS, large))], rows))
     return "\n\n".join(tables)
 
 
@@ -191,13 +152,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=positive, default=3)
     parser.add_argument("--seconds", type=positive, default=SECONDS, help="Repeat each kind of call for this long.")
     parser.add_argument("--threads", type=positive, default=THREADS)
-    parser.add_argument("--large", type=positive, default=MANY_JOBS, help="Time `view` among this many stored jobs.")
     options = parser.parse_args()
     require_packages(PEERS)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
         print(versions(servers, *PEERS), flush=True)
-        print(requests_tables(servers, options.rounds, options.threads, options.seconds, options.large))
+        print(requests_tables(servers, options.rounds, options.threads, options.seconds))
 
 
 if __name__ == "__main__":

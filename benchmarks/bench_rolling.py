@@ -2,7 +2,7 @@
 
     python benchmarks/bench_rolling.py [--rounds 1] [--journals FOLDER]
 
-README.md describes the method. This needs a full Git clone, because it also measures the previous release.
+README.md describes the method.
 """
 
 from __future__ import annotations
@@ -17,13 +17,9 @@ from pathlib import Path
 from failover import trials
 from failover.programs import ROLLING_JOBS, record
 from failover.results import Case, Journal, Results, rolling_table
-from harness.common import PREVIOUS_VERSION, PROJECT, positive, release_source, require_packages
+from harness.common import positive, require_packages
 
-CASES = [
-    Case("rolling", "leaselib", "defaults"),
-    Case("rolling", "leaselib", PREVIOUS_VERSION),
-    Case("rolling", "procrastinate", "cautious"),
-]
+CASES = [Case("rolling", "leaselib", "defaults"), Case("rolling", "procrastinate", "cautious")]
 OLD_INSTANCES = ("a", "b", "c")
 GAP_RANGE_S = (27, 33)
 """The time between two replacements. Exactly 30 s would always meet the libraries' 30 s timeouts at the same point."""
@@ -63,12 +59,7 @@ class RollingTrial(trials.Trial):
 
 def compare(rounds: int, journals: Path | None, stagger_s: float) -> Results:
     """Deploy each setup once per round."""
-    with release_source(PREVIOUS_VERSION) as previous:
-
-        def create(case: Case, folder: Path, url: str) -> RollingTrial:
-            return RollingTrial(case, folder, url, previous if case.settings == PREVIOUS_VERSION else PROJECT)
-
-        return trials.compare(rounds, journals, CASES, stagger_s, create)
+    return trials.compare(rounds, journals, CASES, stagger_s, RollingTrial)
 
 
 def main() -> None:

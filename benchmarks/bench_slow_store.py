@@ -7,9 +7,8 @@ instance has a job every 10 seconds, and another that always fails. When the sto
 of 90 seconds, and the runner of another stored job is killed. After two minutes, all connections are refused for six
 seconds. Then a second instance starts.
 
-With --alerts, one job or eight jobs fail instead, and their alerts are timed beside those of the previous release. At
-the default of 0.6 seconds per reply, that takes three minutes. Round trips are the time from the failure until the
-alert is recorded as sent, divided by the time of a reply. They include opening a connection.
+With --alerts, one job or eight jobs fail instead, and their alerts are timed. Round trips are the time from the
+failure until the alert is recorded as sent, divided by the time of a reply. They include opening a connection.
 """
 
 from __future__ import annotations
@@ -28,18 +27,8 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from itertools import product
 from multiprocessing.synchronize import Event
-from pathlib import Path
 
-from harness.common import (
-    BENCHMARKS,
-    PREVIOUS_VERSION,
-    PROJECT,
-    STORES,
-    markdown_table,
-    proxied,
-    release_source,
-    store_url,
-)
+from harness.common import BENCHMARKS, PROJECT, STORES, markdown_table, proxied, store_url
 
 from leaselib import At, RunContext, Scheduler, StoreError, open_store
 
@@ -177,32 +166,28 @@ def trial(label: str, server_url: str, reply_s: float) -> list[str]:
     return [*row, str(len(alerts) - len(others)), "; ".join(others) or "none", first_call]
 
 
-def time_alerts(source: Path, server_url: str, reply_s: float, jobs: int) -> dict[str, float]:
-    """Run `harness.slow_alerts` with the package in a folder, and return its times."""
+def time_alerts(server_url: str, reply_s: float, jobs: int) -> dict[str, float]:
+    """Run `harness.slow_alerts`, and return its times."""
     command = [sys.executable, "-m", "harness.slow_alerts", in_new_namespace(server_url), str(reply_s), str(jobs)]
-    output = subprocess.check_output(command, cwd=BENCHMARKS, env={**os.environ, "PYTHONPATH": str(source)})
+    output = subprocess.check_output(command, cwd=BENCHMARKS, env={**os.environ, "PYTHONPATH": str(PROJECT)})
     return dict(json.loads(output))
 
 
-def compare_alerts(servers: dict[str, str], replies_s: list[float]) -> str:
-    """Return the table of the alerts' delays in this release and the previous one."""
-    trials = {}
-    with release_source(PREVIOUS_VERSION) as previous:
-        sources = {PREVIOUS_VERSION: previous, "current": PROJECT}
-        setups = list(product(servers, replies_s, sources))
-        with ThreadPoolExecutor(2 * len(setups)) as threads:
-            for (label, reply_s, release), jobs in product(setups, (1, 8)):
-                times = threads.submit(time_alerts, sources[release], servers[label], reply_s, jobs)
-                trials[label, reply_s, release, jobs] = times
+def alerts_table(servers: dict[str, str], replies_s: list[float]) -> str:
+    """Return the table of the alerts' delays."""
+    setups = list(product(servers, replies_s))
+    with ThreadPoolExecutor(2 * len(setups)) as threads:
+        trials = {
+            (label, reply_s, jobs): threads.submit(time_alerts, servers[label], reply_s, jobs)
+            for (label, reply_s), jobs in product(setups, (1, 8))
+        }
     rows = []
-    for label, reply_s, release in setups:
-        trips = trials[label, reply_s, release, 1].result()["end"] / reply_s
-        eight = trials[label, reply_s, release, 8].result()
-        ratio = eight["first"] / trials[label, reply_s, PREVIOUS_VERSION, 8].result()["first"]
-        first = f"{eight['first']:.1f} s ({ratio:.2f})"
-        rows.append([label, release, f"{reply_s:g} s", f"{trips:.0f}", first, f"{eight['last']:.0f} s"])
-    heads = ("Store", "Release", "Reply", "Round trips of one alert", "First of eight", "Last of eight")
-    return markdown_table(heads, rows, text_columns=2)
+    for label, reply_s in setups:
+        trips = trials[label, reply_s, 1].result()["end"] / reply_s
+        eight = trials[label, reply_s, 8].result()
+        rows.append([label, f"{reply_s:g} s", f"{trips:.0f}", f"{eight['first']:.0f} s", f"{eight['last']:.0f} s"])
+    heads = ("Store", "Reply", "Round trips of one alert", "First of eight alerts", "Last of eight alerts")
+    return markdown_table(heads, rows)
 
 
 def main() -> None:
@@ -210,7 +195,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--replies", type=float, nargs="+", help="Use these seconds per round trip.")
     parser.add_argument("--url", help="Use this disposable server instead of a temporary Redis and PostgreSQL.")
-    parser.add_argument("--alerts", action="store_true", help="Time alerts beside those of the previous release.")
+    parser.add_argument("--alerts", action="store_true", help="Time the alerts of jobs that fail together.")
     args = parser.parse_args()
     logging.disable()
     with contextlib.ExitStack() as stack:
@@ -219,7 +204,7 @@ def main() -> None:
         else:
             servers = {STORES[kind]: stack.enter_context(store_url(kind)) for kind in ("redis", "postgres")}
         if args.alerts:
-            print(compare_alerts(servers, args.replies or [0.6]))
+            print(alerts_table(servers, args.replies or [0.6]))
             return
         replies_s = args.replies or REPLIES_S
         threads = stack.enter_context(ThreadPoolExecutor(len(servers) * len(replies_s)))

@@ -99,6 +99,13 @@ def measure(kind: str, server: str, framework: str, library: str, source: Path, 
         return {"ms": statistics.median(request() for _ in range(requests))}
 
 
+def format_cell(other_ms: float, own_ms: float) -> str:
+    """Format another library's time. Add its ratio to leaselib's, unless either job started before the response."""
+    if other_ms == 0 or own_ms == 0:
+        return number(other_ms)
+    return f"{number(other_ms)} ({number(other_ms / own_ms)}\N{MULTIPLICATION SIGN})"
+
+
 def starts_table(servers: Mapping[str, str], rounds: int, requests: int = REQUESTS) -> str:
     with release_source(PREVIOUS_VERSION) as previous:
         libraries = {"leaselib": PROJECT, PREVIOUS_VERSION: previous, "huey": PROJECT}
@@ -117,8 +124,7 @@ def starts_table(servers: Mapping[str, str], rounds: int, requests: int = REQUES
             row = [STORES[kind], framework.capitalize(), number(ours)]
             for library in (PREVIOUS_VERSION, "huey"):
                 other = results.get((kind, framework, library))
-                ratio = f" ({number(other['ms'] / ours)}\N{MULTIPLICATION SIGN})" if other and ours else ""
-                row.append(number(other["ms"]) + ratio if other else "not available")
+                row.append(format_cell(other["ms"], ours) if other else "not available")
             rows.append(row)
     heads = ["Store", "Framework", "leaselib (ms)", f"leaselib {PREVIOUS_VERSION} (ms)", "Huey (ms)"]
     return markdown_table(heads, rows, text_columns=2)

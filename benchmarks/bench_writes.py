@@ -1,6 +1,6 @@
-"""Measure the round trips, time and CPU time of storing jobs, beside another library and the previous release.
+"""Measure the round trips, time and CPU time of storing jobs, beside another library.
 
-    python benchmarks/bench_writes.py [--works commit bulk joined-bulk joined enqueue] [--rounds 3]
+    python benchmarks/bench_writes.py [--works commit large-commit bulk joined-bulk joined enqueue] [--rounds 3]
 
 Each server is measured twice: directly on loopback, and through a proxy that adds 20 ms and counts the round trips.
 """
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import itertools
 import json
 import os
 import subprocess
@@ -22,7 +21,6 @@ from pathlib import Path
 from bench_requests import ROUND_TRIP_S
 from harness.common import (
     BENCHMARKS,
-    PREVIOUS_VERSION,
     PROJECT,
     STORES,
     markdown_table,
@@ -30,7 +28,6 @@ from harness.common import (
     number,
     positive,
     proxied,
-    release_source,
     require_packages,
     store_url,
     versions,
@@ -44,7 +41,9 @@ PACKAGES = ("django", "huey", "procrastinate")
 COLUMNS = {"trips": "Round trips", "cpu_ms": "CPU (ms)", "ms": "Local (ms)", "distant_ms": "20 ms away (ms)"}
 
 
-def run_program(work: str, library: str, source: Path, kind: str, server: str, *, is_distant: bool) -> Figures:
+def run_program(
+    work: str, library: str, kind: str, server: str, *, is_distant: bool, source: Path = PROJECT
+) -> Figures:
     """Run `harness.writes` on an empty store, with the `leaselib` package that is in `source`."""
     with contextlib.ExitStack() as stack:
         url = stack.enter_context(empty_store(kind, server))
@@ -80,8 +79,8 @@ def run_program(work: str, library: str, source: Path, kind: str, server: str, *
     return {**figures, "trips": trips / WORKS[work].repeats}
 
 
-def measure(work: str, library: str, source: Path, kind: str, server: str) -> Figures:
-    run = partial(run_program, work, library, source, kind, server)
+def measure(work: str, library: str, kind: str, server: str) -> Figures:
+    run = partial(run_program, work, library, kind, server)
     local = run(is_distant=False)
     figures = {"cpu_ms": local["cpu_ms"], "ms": local["ms"]}
     if kind != "sqlite":
@@ -100,22 +99,17 @@ def format_cell(column: str, figures: Figures, ours: Figures) -> str:
 
 
 def writes_table(servers: Mapping[str, str], rounds: int, works: Sequence[str] = tuple(WORKS)) -> str:
-    with release_source(PREVIOUS_VERSION) as previous:
-        measurements = {}
-        for name in works:
-            peer = WORKS[name].peer
-            programs = {
-                "leaselib": ("leaselib", PROJECT),
-                f"leaselib {PREVIOUS_VERSION}": ("leaselib", previous),
-                LIBRARIES[peer].title: (peer, PROJECT),
-            }
-            for kind, (title, (library, source)) in itertools.product(WORKS[name].kinds, programs.items()):
-                measurements[name, kind, title] = partial(measure, name, library, source, kind, servers[kind])
-        results = medians(measurements, rounds)
+    measurements = {
+        (name, kind, library): partial(measure, name, library, kind, servers[kind])
+        for name in works
+        for kind in WORKS[name].kinds
+        for library in ("leaselib", WORKS[name].peer)
+    }
+    results = medians(measurements, rounds)
     rows = []
-    for (name, kind, title), figures in results.items():
+    for (name, kind, library), figures in results.items():
         cells = [format_cell(column, figures, results[name, kind, "leaselib"]) for column in COLUMNS]
-        rows.append([WORKS[name].title, STORES[kind], title, *cells])
+        rows.append([WORKS[name].title, STORES[kind], LIBRARIES[library].title, *cells])
     return markdown_table(["Work", "Store", "Library", *COLUMNS.values()], rows, text_columns=3)
 
 

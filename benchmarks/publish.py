@@ -2,8 +2,8 @@
 
     python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] ...
 
-Run it on an idle Linux machine. Each part is saved as soon as it has been measured. The page names the setup once.
-A section that was measured with another setup names its own.
+Run it on an idle Linux machine. Each part is saved as soon as it has been measured, with leaselib's version.
+The page names one setup, so another machine or other packages require measuring all parts.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import argparse
 import contextlib
 import os
 import re
+import statistics
 import sys
 import textwrap
 import time
@@ -20,7 +21,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 import bench_calls
-import bench_commit
 import bench_finished
 import bench_hosted
 import bench_peers
@@ -34,17 +34,19 @@ from bench_storage import storage_table
 from failover import trials
 from failover.chart import TITLE, failover_chart
 from failover.results import Results, fault_tables, rolling_table
-from harness.common import PREVIOUS_VERSION, STORES, markdown_table, number, require_packages, store_url, versions
+from harness.common import STORES, Rounds, describe_environment, markdown_table, number, require_packages, store_url
 from harness.libraries import LIBRARIES
 
 import leaselib
 
 HERE = Path(__file__).parent
 PAGE = HERE / "README.md"
+PROJECT_README = HERE.parent / "README.md"
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
-SETUP = "The setup was:"
+MEASURED_WITH = "Measured with leaselib"
+HEADLINE_HEADS = ("Store", "Jobs in code", "Recurring stored jobs", "One-offs", "Version")
 SECTION = r"(?s)<!-- begin (\S+) -->\n\n(.*?)\n\n<!-- end \1 -->"
 Servers = Mapping[str, str]
 
@@ -67,42 +69,73 @@ def write_section(name: str, text: str, page: Path = PAGE) -> None:
     replace(page, f"(?s){begin}.*?{end}", f"{begin}\n\n{text}\n\n{end}")
 
 
-def write_setup(setup: str, page: Path = PAGE) -> None:
-    """Name the page's setup. If it has changed, move the old one into the sections that were measured with it."""
-    sections = read_sections(page)
-    old_setup = sections.pop("setup")
-    if old_setup.split() == setup.split():
+def write_part(name: str, tables: str, page: Path = PAGE) -> None:
+    write_section(name, f"{tables}\n\n{MEASURED_WITH} {leaselib.__version__}.", page)
+
+
+def adopt_setup(setup: str, parts: Sequence[str], page: Path = PAGE) -> None:
+    """Make this the page's setup. If it has changed, delete the old figures, or exit unless all will be replaced."""
+    if read_sections(page)["setup"].split() == setup.split():
         return
-    for name, text in sections.items():
-        if SETUP not in text:
-            write_section(name, f"{text}\n\n{old_setup}", page)
+    if set(parts) != set(PARTS):
+        sys.exit(
+            f"{setup}\nThe page names another setup. Measure all parts, or run a part's script to print its table."
+        )
+    for name in PARTS:
+        write_section(name, "", page)
     write_section("setup", setup, page)
 
 
-def write_part(name: str, tables: str, setup: str, page: Path = PAGE) -> None:
-    """Write a part's tables, followed by their setup unless it is the page's."""
-    page_setup = read_sections(page)["setup"]
-    if page_setup.split() != setup.split():
-        tables += f"\n\n{setup}"
-    write_section(name, tables, page)
+def headline_cell(own_rates: Sequence[float], other_rates: Mapping[str, Sequence[float]]) -> str:
+    """Format leaselib's ratio to the fastest other library, with its range. Each library has one rate per round."""
+    fastest = max(other_rates, key=lambda library: statistics.median(other_rates[library]))
+    ratio = statistics.median(own_rates) / statistics.median(other_rates[fastest])
+    ratios = [own / other for own, other in zip(own_rates, other_rates[fastest], strict=True)]
+    return f"{number(ratio)}× {LIBRARIES[fastest].title} ({number(min(ratios))}–{number(max(ratios))})"
 
 
-def headline(results: bench_peers.Results) -> str:
-    """Compare both kinds of job with the fastest other library, on each store that instances can share."""
+def rates_on(kind: str, figure: str, rounds: Rounds) -> dict[str, list[float]]:
+    """Return one figure of each round on a store, by library."""
+    return {
+        library: [figures[figure] for figures in its_rounds]
+        for (store, library), its_rounds in rounds.items()
+        if store == kind
+    }
+
+
+def local_headline(rounds: Rounds) -> list[list[str]]:
+    """Return the README's rows for the local stores that instances can share."""
     rows = []
     for kind in ("sqlite", "redis", "postgres"):
-        rates = {name: figures["runs"] for (store, name), figures in results.items() if store == kind}
-        own_rates = {"ratio": rates.pop("leaselib"), "stored_ratio": rates.pop(bench_peers.STORED)}
-        fastest = max(rates, key=rates.__getitem__)
-        theirs = results[kind, fastest]
-        row = [STORES[kind], LIBRARIES[fastest].title]
-        for key, own_rate in own_rates.items():
-            # The results have their ratio to us, and this table has ours to them.
-            lowest, highest = 1 / theirs[f"max_{key}"], 1 / theirs[f"min_{key}"]
-            row.append(f"{number(own_rate / theirs['runs'])}× ({number(lowest)}–{number(highest)})")
-        rows.append(row)
-    heads = ["Store", "Fastest other library", "Jobs in code", "Recurring stored jobs"]
-    return markdown_table(heads, rows, text_columns=len(heads))
+        rates = rates_on(kind, "runs", rounds)
+        in_code, stored = rates.pop("leaselib"), rates.pop(bench_peers.STORED)
+        rows.append([STORES[kind], headline_cell(in_code, rates), headline_cell(stored, rates), ""])
+    return rows
+
+
+def distant_headline(rounds: Rounds) -> list[list[str]]:
+    """Return the README's rows for the distant stores."""
+    rows = []
+    for kind in ("redis", "postgres"):
+        cells = {}
+        for figure in bench_hosted.COLUMNS:
+            rates = rates_on(kind, figure, rounds)
+            own_rates = rates.pop("leaselib")
+            cells[figure] = headline_cell(own_rates, rates)
+        rows.append([bench_hosted.KINDS[kind], cells["scheduled"], "", cells["one_offs"]])
+    return rows
+
+
+def write_headline(rows: Sequence[Sequence[str]], page: Path = PROJECT_README) -> None:
+    """Write these stores' rows to the README's table, with leaselib's version. Keep the rows of the other stores."""
+    rows_by_store = {}
+    for line in read_sections(page)["throughput"].splitlines()[2:]:
+        cells = [cell.strip() for cell in line.split("|")[1:-1]]
+        rows_by_store[cells[0]] = cells
+    for row in rows:
+        rows_by_store[row[0]] = [*row, leaselib.__version__]
+    table = markdown_table(HEADLINE_HEADS, list(rows_by_store.values()), text_columns=len(HEADLINE_HEADS))
+    write_section("throughput", table, page)
 
 
 def failover(servers: Servers, options: argparse.Namespace) -> str:
@@ -113,27 +146,23 @@ def failover(servers: Servers, options: argparse.Namespace) -> str:
 def rolling(servers: Servers, options: argparse.Namespace) -> str:
     stagger_s = options.stagger or bench_rolling.STAGGER_S
     rounds = max(options.rounds, bench_rolling.ROUNDS)
-    cases = [case for case in bench_rolling.CASES if case.settings != PREVIOUS_VERSION]
-    return rolling_table(trials.compare(rounds, options.journals, cases, stagger_s, bench_rolling.RollingTrial))
+    return rolling_table(bench_rolling.compare(rounds, options.journals, stagger_s))
 
 
 def render_failover(results: Results) -> str:
     """Write the README's chart, and return the tables."""
     (HERE / "failover.svg").write_text(failover_chart(results), "utf-8")
-    write_section("failover", f"![{TITLE}](benchmarks/failover.svg)", HERE.parent / "README.md")
+    write_section("failover", f"![{TITLE}](benchmarks/failover.svg)", PROJECT_README)
     return fault_tables(results, brief=True)
 
 
 def scheduled(servers: Servers, options: argparse.Namespace) -> str:
     libraries = (bench_peers.STORED, *bench_peers.PEERS)
-    results = bench_peers.compare_scheduled(servers, libraries, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
+    rounds = bench_peers.measure_scheduled(servers, libraries, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
+    results = bench_peers.summarize_with_duplicates(servers, rounds)
     (HERE / "peers.svg").write_text(bench_peers.scheduled_chart(results), "utf-8")
-    introduction = (
-        "The table shows leaselib's [throughput](benchmarks/README.md#scheduled-jobs) relative to another library's, "
-        f"with its range.\nThe figures are from leaselib {leaselib.__version__} on {os.cpu_count()} CPU cores."
-    )
-    write_section("scheduled", f"{introduction}\n\n{headline(results)}", HERE.parent / "README.md")
-    return f"{headline(results)}\n\n{bench_peers.scheduled_table(results)}"
+    write_headline(local_headline(rounds))
+    return bench_peers.scheduled_table(results)
 
 
 def one_offs(servers: Servers, options: argparse.Namespace) -> str:
@@ -142,7 +171,9 @@ def one_offs(servers: Servers, options: argparse.Namespace) -> str:
 
 
 def hosted(servers: Servers, options: argparse.Namespace) -> str:
-    return bench_hosted.hosted_table({kind: servers[kind] for kind in bench_hosted.KINDS}, options.rounds)
+    rounds = bench_hosted.compare({kind: servers[kind] for kind in bench_hosted.KINDS}, options.rounds)
+    write_headline(distant_headline(rounds))
+    return bench_hosted.hosted_table(rounds)
 
 
 def calls(servers: Servers, options: argparse.Namespace) -> str:
@@ -157,10 +188,6 @@ def starts(servers: Servers, options: argparse.Namespace) -> str:
     return bench_starts.starts_table({kind: servers[kind] for kind in bench_starts.KINDS}, options.rounds)
 
 
-def commit(servers: Servers, options: argparse.Namespace) -> str:
-    return bench_commit.commit_table({kind: servers[kind] for kind in bench_commit.KINDS}, options.rounds)
-
-
 def instances(servers: Servers, options: argparse.Namespace) -> str:
     return scaling_table({kind: servers[kind] for kind in ("redis", "postgres")}, options.rounds)
 
@@ -168,7 +195,7 @@ def instances(servers: Servers, options: argparse.Namespace) -> str:
 def describe_setup(servers: Servers) -> str:
     """Describe the machine and the packages of all parts, so that the text does not depend on which parts run."""
     packages = {requirement.partition("<")[0] for part in PARTS.values() for requirement in part.packages}
-    return textwrap.fill(f"{SETUP} {versions(servers, *sorted(packages))}.", 130, break_on_hyphens=False)
+    return textwrap.fill(f"{describe_environment(servers, *sorted(packages))}.", 130, break_on_hyphens=False)
 
 
 class Part(NamedTuple):
@@ -188,7 +215,6 @@ PARTS = {
     "calls": Part(calls),
     "requests": Part(requests, bench_requests.PEERS),
     "starts": Part(starts, bench_starts.PACKAGES),
-    "commit": Part(commit, bench_commit.PACKAGES),
     "writes": Part(lambda servers, options: bench_writes.writes_table(servers, options.rounds), bench_writes.PACKAGES),
     "instances": Part(instances),
     "storage": Part(lambda servers, options: storage_table()),
@@ -212,23 +238,20 @@ def main() -> None:
         parser.error(f"Published figures need at least {MIN_ROUNDS} rounds. For a quick look, run bench_peers.py.")
     if options.render:
         results = trials.load(options.rounds, options.render, trials.all_cases())
-        # The setup is still that of the journals.
-        tables = f"(?s)(?<=<!-- begin failover -->).*?(?={SETUP}|<!-- end failover -->)"
+        # The version is still that of the journals.
+        tables = f"(?s)(?<=<!-- begin failover -->).*?(?={MEASURED_WITH}|<!-- end failover -->)"
         replace(PAGE, tables, f"\n\n{render_failover(results)}\n\n")
         return
     require_packages(package for name in options.parts for package in PARTS[name].packages)
-    measures_all_parts = set(options.parts) == set(PARTS)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in STORES}
-        setup = describe_setup(servers)
+        adopt_setup(describe_setup(servers), options.parts)
         for name in options.parts:
             print(f"{name} starts at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
             began = time.monotonic()
             tables = PARTS[name].measure(servers, options)
             print(tables, flush=True)
-            if measures_all_parts:
-                write_setup(setup)
-            write_part(name, tables, setup)
+            write_part(name, tables)
             print(f"{name} took {time.monotonic() - began:.0f} s at load {os.getloadavg()[0]:.1f}.", file=sys.stderr)
 
 

@@ -44,8 +44,8 @@ def kill(processes: Instance) -> None:
 class Trial:
     """The instances of one library, which suffer one fault."""
 
-    def __init__(self, case: Case, folder: Path, url: str, source: Path = PROJECT) -> None:
-        self.case, self.folder, self.url, self.source = case, folder, url, source
+    def __init__(self, case: Case, folder: Path, url: str) -> None:
+        self.case, self.folder, self.url = case, folder, url
         self.instances: dict[str, Instance] = {}
 
     def wait_for(self, what: str, condition: Callable[[Journal], object], interval_s: float = 0.25) -> None:
@@ -61,7 +61,7 @@ class Trial:
     def start(self, name: str) -> None:
         environment = {
             **os.environ,
-            "PYTHONPATH": os.pathsep.join([str(BENCHMARKS), str(self.source)]),
+            "PYTHONPATH": os.pathsep.join([str(BENCHMARKS), str(PROJECT)]),
             "TZ": "UTC",
             "FAILOVER_FAULT": self.case.fault,
             "FAILOVER_URL": self.url,

@@ -105,6 +105,7 @@ class Work(NamedTuple):
 
 WORKS = {
     "commit": Work("A Django commit of 5 jobs", django_commit, 5, 15, "huey", ("redis", "postgres")),
+    "large-commit": Work("A Django commit of 2,000 jobs", django_commit, 2_000, 1, "huey", ("redis",)),
     "bulk": Work("`put_jobs` of 2,000", in_bulk, 2_000, 3, "procrastinate", ("postgres",)),
     "joined-bulk": Work("A transaction with 300 jobs", in_transaction, 300, 3, "procrastinate", ("postgres",)),
     "joined": Work("A transaction with one job", in_transaction, 1, 25, "procrastinate", ("postgres",)),
