@@ -70,7 +70,7 @@ def test_readme_names_the_version_of_each_row(publish):
     for row in publish.read_sections(publish.PROJECT_README)["throughput"].splitlines()[2:]:
         store, *_, version = (cell.strip() for cell in row.strip("|").split("|"))
         part = "hosted" if store in publish.bench_hosted.KINDS.values() else "scheduled"
-        assert f"{publish.MEASURED_WITH} {version}." in sections[part], store
+        assert re.search(rf"{publish.MEASURED_WITH} (\S*\d)", sections[part])[1] == version, store
 
 
 def test_headline_has_the_fastest_library_and_the_range_of_ratios_within_rounds(publish):
