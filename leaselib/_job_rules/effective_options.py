@@ -90,14 +90,11 @@ def _in_seconds(option: tuple[str, Any]) -> tuple[str, Any]:
 
 
 def options_of_handler(reports: Iterable[InstanceInfo], handler: str) -> HandlerOptions:
-    """Return a handler's options from the report of the newest instance that has the handler.
-
-    An instance of release 1.0 does not report `handler_options`, so fall back on its `handler_limits`.
-    """
+    """Return a handler's options from the report of the newest instance that has the handler."""
     report = registry.newest_with_handler(reports, handler)
     if report is None:
         return HandlerOptions()
-    return HandlerOptions(report.handler_options.get(handler, report.handler_limits.get(handler)))
+    return HandlerOptions(report.handler_options.get(handler))
 
 
 class RecordedOptions(NamedTuple):

@@ -58,7 +58,7 @@ class Fleet:
         self._by_handler: dict[str, list[Instance]] = defaultdict(list)
         self._by_instance_key: dict[str, list[Instance]] = defaultdict(list)
         for instance in self.instances:
-            if instance.report is not None and instance.supported:
+            if instance.report is not None:
                 self._by_instance_key[instance.report.key].append(instance)
             for registrant in registrants_of(instance):
                 self._by_registrant[registrant].append(instance)
@@ -170,9 +170,9 @@ def count_workers(instances: list[Instance]) -> WorkerCount:
 
 
 def registrants_of(instance: Instance) -> tuple[str, ...]:
-    """Return the instance's own key and its group's digest, or nothing for an older release that reports no group."""
+    """Return the instance's own key and its group's digest."""
     report = instance.report
-    return () if report is None or report.group is None else (report.key, report.group)
+    return () if report is None else (report.key, report.group)
 
 
 def is_registering(instance: Instance) -> bool:

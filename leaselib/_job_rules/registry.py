@@ -100,7 +100,7 @@ def registration_of(instance: InstanceInfo, registrations: Mapping[str, Registra
     """Return the registration that applies to an instance, or None if the instance does not have the job."""
     registration = registrations.get(instance.key)
     if registration is None:
-        registration = registrations.get(instance.group or "")
+        registration = registrations.get(instance.group)
     if registration is None or registration.definition is None:
         return None
     return registration

@@ -73,8 +73,8 @@ def recorded_options(store):
     return read_options(store.job_states(["job"], 1)["job"], Fleet(store.instances()).options_of_handler("send"))
 
 
-def test_limits_of_release_1_0_are_inherited():
-    store = store_with_report(handler_limits={"send": {"max_attempts": 1, "jitter_ms": 7_000}})
+def test_reported_options_are_inherited():
+    store = store_with_report(handler_options={"send": {"max_attempts": 1, "jitter_ms": 7_000}})
     assert shown_options(store) == {"heartbeat_ms": 2_000, "max_attempts": 1, "jitter_ms": 7_000}
     assert recorded_options(store) == RecordedOptions(max_attempts=1, max_jitter_ms=7_000)
 

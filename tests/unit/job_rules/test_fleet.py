@@ -43,11 +43,18 @@ def test_ended_pause_of_a_handler_is_not_listed():
 
 
 def test_own_registration_overrides_that_of_the_group():
-    member, changed, removed, old = instance(handlers=("send",)), instance(1), instance(2), instance(3, group=None)
+    member, changed, removed = instance(handlers=("send",)), instance(1), instance(2)
     metadata = registered() | registered(changed.report.key, at_ms=1) | registered(removed.report.key, None)
-    fleet = Fleet([member, changed, removed, old])
-    assert fleet.with_job(metadata | registered(old.report.key)) == [member, changed]
+    fleet = Fleet([member, changed, removed])
+    assert fleet.with_job(metadata) == [member, changed]
     assert fleet.with_job({"handler": "send"}) == [member]
+
+
+def test_report_that_release_0_1_has_left_is_listed_without_jobs():
+    entry = Entry("web", 0, json.dumps({"version": "0.1.0", "workers": 4, "since": 0, "jobs": "abc"}))
+    (old,) = build_instances([entry], Registry(lambda: ["job"], lambda _: {"job": registered()}), NOW)
+    assert (old.name, dict(old.jobs), old.supported) == ("web", {}, False)
+    assert Fleet([old]).with_job(registered()) == []
 
 
 def test_instance_without_a_report_has_defaults():

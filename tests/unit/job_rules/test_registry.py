@@ -79,7 +79,3 @@ def test_cause_for_not_running_applies_to_one_version():
 
 def test_registration_whose_schedule_is_no_text_is_left_out():
     assert list(registry.registrations_of(registered() | registered("other", text=5, at_ms=M))) == ["group"]
-
-
-def test_instance_without_a_group_has_no_registration_of_a_group():
-    assert registry.registration_of(INSTANCE._replace(group=None), registry.registrations_of(registered())) is None
