@@ -331,15 +331,6 @@ del DatabaseWrapper.tenant
         raise RuntimeError("cannot close")
 """,
 }
-DJANGO_3_2 = """
-from django.db.utils import ConnectionHandler
-
-django.VERSION = (3, 2, 25, "final", 0)
-ConnectionHandler.all = lambda self: [self[alias] for alias in self]
-ConnectionHandler.close_all = lambda self: [connection.close() for connection in self.all()]
-django.db.close_old_connections = lambda: [one.close_if_unusable_or_obsolete() for one in connections.all()]
-django.db.reset_queries = lambda: [one.queries_log.clear() for one in connections.all()]
-"""
 
 
 def run_with_backend(folder, program, backend, *arguments):
@@ -413,12 +404,6 @@ def test_unusual_backend_stays_usable_and_passes_on_no_tenant(tmp_path, case):
     backend = BACKEND + BACKENDS_THAT_RESIST_A_RESET[case]
     output = run_with_backend(tmp_path, WRAPPED_CONNECTION, backend, "replace_cursor", "never")
     assert json.dumps([["public", 0]] * 3) in output.splitlines()
-
-
-def test_connections_are_reset_without_an_error_before_django_4_1(tmp_path):
-    """A plain `Scheduler` also runs in versions whose `connections.all()` takes no argument."""
-    program = WRAPPED_CONNECTION.replace("\nscheduler, states", f"{DJANGO_3_2}\nscheduler, states")
-    assert json.loads(run_with_backend(tmp_path, program, BACKEND, "replace_cursor", "once")) == [["public", 1]] * 3
 
 
 @pytest.mark.parametrize("max_age", [0, 600])

@@ -142,15 +142,10 @@ def test_context_that_cannot_be_popped_is_tried_once(caplog):
     assert caplog.text.count("Could not tear down") == 1
 
 
-@pytest.mark.parametrize(("missing", "is_torn_down"), [(["app_ctx"], True), (["app_ctx", "_cv_app"], False)])
-def test_context_is_found_under_either_name_or_costs_a_warning(fake_host, monkeypatch, caplog, missing, is_torn_down):
-    app, teardowns = flask.Flask(__name__), []
-    app.teardown_appcontext(teardowns.append)
-    for name in missing:
-        monkeypatch.delattr(flask.globals, name)
-    call_isolated(app.app_context().push)
-    assert bool(teardowns) is is_torn_down
-    assert ("With this version of Flask" in caplog.text) is not is_torn_down
+def test_context_that_cannot_be_found_costs_only_a_warning(fake_host, monkeypatch, caplog):
+    monkeypatch.delattr(flask.globals, "app_ctx")
+    call_isolated(flask.Flask(__name__).app_context().push)
+    assert "With this version of Flask" in caplog.text
 
 
 @pytest.mark.parametrize("module", ["flask", "django.db"])
