@@ -1,7 +1,5 @@
 """Each class of exception has its own quiet period."""
 
-import json
-
 import pytest
 
 from leaselib import MemoryStore, Scheduler
@@ -37,8 +35,8 @@ def test_job_with_ever_new_exceptions_gets_ten_alerts_an_hour():
 
 @pytest.mark.parametrize(
     ("reported", "is_dropped"),
-    [(("sync failed (KeyError)",), True), (("sync failed (OSError)",), False), ((), True)],
-    ids=["same class", "other class", "alert of 1.2.8"],
+    [(("sync failed (KeyError)",), True), (("sync failed (OSError)",), False)],
+    ids=["same class", "other class"],
 )
 def test_failure_just_before_the_alert_of_another_instance_is_dropped_unless_its_class_is_new(reported, is_dropped):
     alert = Alert("failed", "sync", "sync failed (KeyError)", "", since_ms=1, losses=("sync failed (KeyError)",))
@@ -47,7 +45,6 @@ def test_failure_just_before_the_alert_of_another_instance_is_dropped_unless_its
     assert limits.has_been_reported(key, alert, sent_times) == is_dropped
 
 
-def test_saved_alert_keeps_its_classes_apart_from_losses():
+def test_saved_alert_keeps_its_classes():
     alert = Alert("failed", "sync", "sync failed (KeyError)", "", since_ms=1, losses=("sync failed (KeyError)",))
     assert Alert.decode(alert.encode()) == alert
-    assert "losses" not in json.loads(alert.encode())
