@@ -6,8 +6,8 @@
 
 -- This field holds the time of the last write, which makes polling an unchanged hash cheap.
 local LAST_WRITE_FIELD = ''
--- That time has this suffix while the sorted set is complete. The suffix does not change the number. Release 0.2 does
--- not update the set and writes no suffix, so a missing suffix shows that the set must be rebuilt.
+-- That time has this suffix while the sorted set is complete. The suffix does not change the number. The data of
+-- early releases lacks both, so a missing suffix shows that the set must be rebuilt.
 local SORTED_SUFFIX = '.0'
 
 local function is_sorted(last_write)
