@@ -1,4 +1,14 @@
-"""The lines of an export. Users keep these files, so a field never changes its name or meaning."""
+"""The lines of an export. Users keep these files, so a field never changes its name or meaning.
+
+Release 2.0.0 refuses a line with an unknown field, and must import an export after a rollback. So three values share a
+field with another one:
+
+| Value | In a line |
+| --- | --- |
+| `JobItem.overridden_one_off` | The `schedule` of a job in code that has no `due` |
+| `JobItem.ignores_slot` | A job in code has `done_until`. Without such a time, the field has the start of 1970. |
+| `RunItem.result_error` | The `error` of a successful run, after `_RESULT_ERROR_PREFIX` |
+"""
 
 from __future__ import annotations
 
@@ -52,7 +62,6 @@ MAX_IMPORTED_RANGES = 10 * MAX_MISSING_RANGES
 JsonObject = dict[str, Any]
 
 _RESULT_ERROR_PREFIX = "The result was not stored. "
-"""Marks a successful run's `error` as its `result_error`. 1.2.8 would refuse a file with a field of that name."""
 _DEFINITION_KEYS = ("handler", "schedule", "kwargs", "options", "tz", "types")
 _STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires", "retry")
 _PAUSE_STATE_KEYS = ("pause", "paused_from", "bulk_pause", "own_pause")
@@ -98,7 +107,7 @@ def _encode_job(job: JobItem) -> JsonObject:
     fields: JsonObject = {"type": "code-job" if job.stored is None else "stored-job", "name": job.name}
     if job.stored is not None:
         fields |= _encode_stored(job.stored)
-    fields |= _present(schedule=job.code_schedule, due=_time(job.code_due_ms))
+    fields |= _present(schedule=job.code_schedule or job.overridden_one_off, due=_time(job.code_due_ms))
 
     if job.pause is not None:
         fields["pause"] = _encode_pause(job.pause)
@@ -119,8 +128,8 @@ def _encode_job(job: JobItem) -> JsonObject:
         fields["skipped"] = _encode_skip(job.skipped)
     if job.lost:
         fields["lost"] = [_encode_range(slots) for slots in job.lost]
-    if job.done_until_ms is not None:
-        fields["done_until"] = _time(job.done_until_ms)
+    if job.done_until_ms is not None or job.ignores_slot:
+        fields["done_until"] = _time(job.done_until_ms or 0)
     if job.reruns:
         fields["reruns"] = [{"slot": _time(slot_ms)} for slot_ms in job.reruns]
     if job.doubt is not None:
@@ -270,7 +279,7 @@ def _reject_constant(name: str) -> NoReturn:
 
 
 def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
-    return JobItem(
+    job = JobItem(
         name=fields.name("name"),
         stored=_decode_stored(fields) if is_stored else None,
         pause=_decode_pause(fields, "pause") if "pause" in fields else None,
@@ -284,12 +293,17 @@ def _decode_job(fields: Fields, *, is_stored: bool) -> JobItem:
         lost=fields.each("lost", _RANGE_KEYS, _decode_range, MAX_IMPORTED_RANGES),
         doubt=_decode_doubt(fields) if "doubt" in fields else None,
         reruns=fields.each("reruns", ("slot",), lambda rerun: rerun.time_ms("slot"), MAX_PENDING_REQUESTS),
-        done_until_ms=fields.optional_time_ms("done_until"),
+        done_until_ms=fields.optional_time_ms("done_until") or None,
         hidden_until_ms=fields.optional_time_ms("hidden_until"),
-        code_due_ms=None if is_stored else fields.optional_time_ms("due"),
-        # This schedule is not parsed, because it may be a custom one that only the application knows.
-        code_schedule=None if is_stored else fields.text("schedule") or None,
     )
+    if is_stored:
+        return job
+    job = job._replace(ignores_slot="done_until" in fields)
+    # This schedule is not parsed, because it may be a custom one that only the application knows.
+    schedule = fields.text("schedule") or None
+    if "due" in fields:
+        return job._replace(code_due_ms=fields.time_ms("due"), code_schedule=schedule)
+    return job._replace(overridden_one_off=schedule)
 
 
 def _decode_stored(fields: Fields) -> StoredItem:

@@ -170,15 +170,6 @@ def _is_scheduled(record: RunRecord) -> bool:
     return record.reason in ("scheduled", "catch-up")
 
 
-def _done_until_ms(state: JobState) -> int | None:
-    """Return `JobItem.done_until_ms`, whose presence says that the function of a job in code takes no `ctx`."""
-    facts = state.facts
-    if facts.is_stored:
-        return facts.done_until_ms
-    has_missing_work = bool(failed_runs.kept_failure_slots(state) or facts.missing_ranges)
-    return (facts.done_until_ms or 0) if facts.ignores_slot and has_missing_work else None
-
-
 def _job_item(state: JobState, records: list[RunRecord], now_ms: int) -> JobItem:
     facts = state.facts
     by_slot = {record.slot_ms: _with_withdrawal(state, record) for record in records}
@@ -197,7 +188,7 @@ def _job_item(state: JobState, records: list[RunRecord], now_ms: int) -> JobItem
         failed=facts.has_failed or has_live_run,
         skipped=facts.last_skip,
         lost=tuple(facts.missing_ranges),
-        done_until_ms=_done_until_ms(state),
+        done_until_ms=facts.done_until_ms,
         reruns=tuple(reruns),
         doubt=doubt.of_job(state),
     )
@@ -209,11 +200,20 @@ def _job_item(state: JobState, records: list[RunRecord], now_ms: int) -> JobItem
         job = job._replace(is_bulk_pause=True, own_pause=own_pause)
     if facts.is_unlisted:
         job = job._replace(hidden_until_ms=facts.expires_ms)
-    if not facts.is_stored and facts.due_ms is not None:
+    return job if facts.is_stored else _as_job_in_code(job, state)
+
+
+def _as_job_in_code(job: JobItem, state: JobState) -> JobItem:
+    """Add what the new store must know about a job's code until an instance registers the job there."""
+    facts = state.facts
+    if facts.due_ms is None:
+        job = job._replace(overridden_one_off=facts.overridden_one_off)
+    else:
         job = job._replace(code_due_ms=facts.due_ms, code_schedule=schedule_in_code(state.metadata))
-    elif facts.overridden_one_off is not None:
-        job = job._replace(code_schedule=facts.overridden_one_off)
-    return job
+    has_missing_work = bool(failed_runs.kept_failure_slots(state) or facts.missing_ranges)
+    if facts.ignores_slot and has_missing_work:
+        return job._replace(ignores_slot=True)
+    return job._replace(done_until_ms=None)
 
 
 def _with_withdrawal(state: JobState, record: RunRecord) -> RunRecord:

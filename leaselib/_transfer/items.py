@@ -77,12 +77,13 @@ class JobItem(NamedTuple):
         reruns: The original slots of the queued reruns.
         hidden_until_ms: For a job that is no longer listed, when its history may be deleted.
         code_due_ms: For a job in code, its first slot that has been neither started nor skipped.
-        code_schedule: For a job in code, the schedule to which that slot belongs, unless it is overridden. Without that
-            slot, it is the schedule of a cancelled one-off, whose override ends when the code has another schedule.
+        code_schedule: For a job in code, the schedule to which that slot belongs, unless it is overridden.
+        overridden_one_off: For a one-off in code that has no due slot, the schedule that `override` has replaced. The
+            override ends when the code has another schedule.
+        ignores_slot: Whether a job in code has missing work, and one call repairs all of it.
         done_until_ms: The time before which no slot of a function without `ctx` needs a rerun, because one success does
             the work of all earlier slots. The runs may not show that success, as when the call returned only after the
-            store had ended its run as unsuccessful. A job in code with missing work has this time exactly if one call
-            repairs all its slots, and it is 0 without such a success. 1.2.8 would refuse a separate field for that.
+            store had ended its run as unsuccessful. A job in code has this time only with `ignores_slot`.
         doubt: The work that awaits the review of a restore. A held job has its due time in `stored` too.
     """
 
@@ -101,6 +102,8 @@ class JobItem(NamedTuple):
     hidden_until_ms: int | None = None
     code_due_ms: int | None = None
     code_schedule: str | None = None
+    overridden_one_off: str | None = None
+    ignores_slot: bool = False
     done_until_ms: int | None = None
     doubt: Doubt | None = None
 

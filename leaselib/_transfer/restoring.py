@@ -52,7 +52,7 @@ def _comparable(job: JobItem, now_ms: int) -> JobItem:
     """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires.
 
     Of `hidden_until_ms`, only its presence is kept. Also remove the fields that an export includes only while they
-    matter: `later_try`, `is_bulk_pause`, `done_until_ms`, and an `own_pause` that has ended.
+    matter: `later_try`, `is_bulk_pause`, `ignores_slot`, `done_until_ms`, and an `own_pause` that has ended.
     """
     job = job._replace(failed=_has_failed(job))
     if job.stored is not None:
@@ -64,7 +64,7 @@ def _comparable(job: JobItem, now_ms: int) -> JobItem:
     older_unfinished = [run for run in job.runs[:-1] if not run.has_ended]
     # Ignore an ended run's definition, because a file of release 1.0 lacks it.
     newest = [run._replace(definition=None) if run.has_ended else run for run in job.runs[-1:]]
-    return job._replace(is_bulk_pause=False, done_until_ms=None, runs=(*older_unfinished, *newest))
+    return job._replace(is_bulk_pause=False, ignores_slot=False, done_until_ms=None, runs=(*older_unfinished, *newest))
 
 
 def _has_failed(job: JobItem) -> bool:
@@ -171,12 +171,12 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
     if job.stored is not None:
         changes = _creation(job.stored, state, now_ms)
     else:  # The first instance that has this job in code will run or settle the slots from the due time on.
-        changes = {"due": job.code_due_ms, registry.IMPORTED_SCHEDULE_KEY: job.code_schedule}
+        changes = {"due": job.code_due_ms, registry.IMPORTED_SCHEDULE_KEY: job.code_schedule or job.overridden_one_off}
         # A hidden job stays hidden. The export does not say when it was hidden, so `removed` gets the current time.
         changes |= {"removed": job.hidden_until_ms and now_ms, "expires": job.hidden_until_ms}
-        if job.override is not None and job.code_due_ms is None and job.code_schedule is not None:
-            changes["overrides"] = job.code_schedule
-        if job.done_until_ms is not None:
+        if job.override is not None and job.overridden_one_off is not None:
+            changes["overrides"] = job.overridden_one_off
+        if job.ignores_slot:
             changes["ignores_slot"] = True  # Until an instance registers the job, a repair has only this to go by.
     created = with_changes(state, changes)
     changes |= queue_changes(created, job.reruns, now_ms) | _started_reruns(job)
@@ -190,7 +190,7 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
         if job.stored is not None and job.doubt.due_ms is not None:
             changes["due"] = None
     changes |= edits.count_as_failed(_has_failed(job))
-    changes |= edits.restore(_kept_failure_slots(job), job.lost, job.skipped, job.done_until_ms or None)
+    changes |= edits.restore(_kept_failure_slots(job), job.lost, job.skipped, job.done_until_ms)
     return Change(changes, state.facts.expected(*_SETTINGS, "removed"))
 
 
