@@ -233,10 +233,7 @@ def _stored_item(state: JobState) -> StoredItem | None:
     if facts.retention_ms is None or facts.since_ms is None:
         raise ValueError("The record is incomplete.")
     expires_ms = facts.expires_ms if facts.due_ms is None else None
-    has_open_try = facts.due_ms is not None or state.unfinished or facts.lost_ranges
-    # Export the state of `retry_later` only if it can still matter, because release 0.9 refuses a file with that field.
-    # It matters while the next try is due or running, and if that try was lost.
-    later_try = later_tries.last_stored_try(state) if has_open_try else None
+    later_try = later_tries.last_stored_try(state)
     return StoredItem(definition, facts.retention_ms, facts.since_ms, facts.due_ms, expires_ms, later_try)
 
 
@@ -258,8 +255,8 @@ def _run_item(record: RunRecord, now_ms: int, *, is_kept: bool) -> RunItem:
         return failed._replace(status="success", result=result, result_error=payload.result_error)
     if record.status != "running" and not is_kept:
         return failed._replace(closed=True)  # An import must not list it as a failure again.
-    # Only unfinished runs and kept failures get here, and only they need `is_extra`. Release 0.7 refuses a file with
-    # that field, so omitting it from the other runs lets that release read more exports.
+    # Only unfinished runs and kept failures get here, and only they need `is_extra`. If other runs had it, release
+    # 2.0.0 would not recognize a job that it has already imported, and report a conflict.
     failed = failed._replace(is_extra=record.is_extra)
     if record.status != "running" or record.cancel_request is not None:
         return failed

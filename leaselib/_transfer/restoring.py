@@ -51,7 +51,7 @@ def is_restored(job: JobItem, state: JobState, now_ms: int) -> bool:
 def _comparable(job: JobItem, now_ms: int) -> JobItem:
     """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires.
 
-    Of `hidden_until_ms`, only its presence is kept. Also remove the fields that an export includes only while they
+    Of `hidden_until_ms`, only its presence is kept. Also remove the fields that an export may omit unless they
     matter: `later_try`, `is_bulk_pause`, `ignores_slot`, `done_until_ms`, and an `own_pause` that has ended.
     """
     job = job._replace(failed=_has_failed(job))

@@ -488,6 +488,6 @@ def test_own_zone_of_a_job_is_exported_and_restored():
     source.put_job("own", "remind", At("2090-01-01 09:00", "Asia/Tokyo"))
     source.put_job("none", "remind", FUTURE)
     text = export(source)
-    assert text.count('"tz"') == 1  # Release 1.2 refuses the field, so a job without a zone must not have it.
+    assert text.count('"tz"') == 1
     load(target, text)
     assert str(target.get_job("own").schedule.tz) == "Asia/Tokyo"
