@@ -7,7 +7,7 @@ import io
 import json
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import NamedTuple, cast
 
 from leaselib._transfer.codec import decode_line, encode_line
@@ -56,7 +56,7 @@ def read_export(source: io.BufferedReader, progress: Callable[[int], None] | Non
         for line in _checked_lines(source):
             encoded = f"{encode_line(line)}\n".encode()
             digest.update(encoded)
-            made_ms = max(made_ms, _past_time_ms(line))
+            made_ms = max(made_ms, past_time_ms(line))
             if not isinstance(line, Header):
                 spool.write(encoded)
                 count += 1
@@ -70,7 +70,13 @@ def read_export(source: io.BufferedReader, progress: Callable[[int], None] | Non
         yield CheckedExport(read_items, count, digest.hexdigest(), made_ms)
 
 
-def _past_time_ms(line: Header | Item) -> int:
+def readable_lines(source: io.BufferedReader) -> Iterator[Header | Item]:
+    """Yield the lines that an import can read, even if it would refuse the file because of other lines."""
+    with suppress(InvalidExportError):
+        yield from _checked_lines(source)
+
+
+def past_time_ms(line: Header | Item) -> int:
     """Return a time from a line that cannot lie after its export."""
     if isinstance(line, JobItem):
         return line.last_activity_ms

@@ -5,9 +5,11 @@ from datetime import timedelta
 
 import pytest
 
+from leaselib import At, MemoryStore
 from leaselib._leases.records import epoch_ms
 from leaselib._transfer.codec import encode_line
 from leaselib._transfer.items import Header
+from tests.support.transfer import export
 
 
 @pytest.fixture
@@ -32,6 +34,28 @@ def test_export_that_is_older_than_the_store_is_kept_once(cli, db, path):
     assert f"It is kept as {kept}." in first.err
     assert "kept" not in second.err
     assert json.loads(path.read_text().splitlines()[-1]) == {"type": "end"}
+
+
+@pytest.mark.parametrize(
+    "rewrite",
+    [
+        lambda text: text.encode("utf-16"),
+        lambda text: text.encode("utf-32"),
+        lambda text: f"\n{text}".encode(),
+        lambda text: text.replace("\n", "\r\n\r\n").encode("utf-8-sig"),
+        lambda text: text.partition("\n")[2].encode(),
+    ],
+    ids=["UTF-16", "UTF-32", "blank first line", "blank lines", "no header"],
+)
+def test_backup_with_a_lost_job_is_kept_in_any_form_that_can_be_imported(cli, db, path, rewrite):
+    db.store.ping()
+    before_the_loss = MemoryStore()
+    before_the_loss.put_job("lost", "remind", At("2090-01-01T00:00:00Z"))
+    backup = rewrite(export(before_the_loss))
+    path.write_bytes(backup)
+    assert cli("import", db.url, str(path), "--dry-run").code == 0
+    assert cli("export", db.url, "-o", str(path)).code == 0
+    assert [kept.read_bytes() for kept in set(path.parent.iterdir()) - {path}] == [backup]
 
 
 @pytest.mark.parametrize("content", [None, b"", b"\xff\xfe", b'{"type": "end"}\n', b"[" * 5_000])
