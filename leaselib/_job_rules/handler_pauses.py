@@ -11,8 +11,7 @@ There are five kinds of `HANDLER_PAUSES` entry:
   job. It quotes the hold, and no longer counts once that has changed, because release 2.0.0 would leave it behind.
 - The `LastRestore`, under the name `RESTORE`. While a restore checks a rewound store, it stops all stored jobs.
 
-Release 1.2 takes the hold for the pause of a handler that it does not have, and ignores the releases as malformed.
-Releases 1.2 and 2.0.0 both ignore the mark and the last restore in that way.
+Release 2.0.0 ignores the mark and the last restore as malformed.
 """
 
 from __future__ import annotations
