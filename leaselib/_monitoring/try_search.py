@@ -64,7 +64,7 @@ def find_tries(
     read = 0
     for batch in batched(names, NAMES_PER_PAGE):
         # Records without runs are cheap to read. Only a try's run is needed, for its error.
-        records = listing.store.send_request(GetJobStates(batch), listing.timeout)
+        records = listing.store.send_request(GetJobStates(batch))
         readable = (record for record in records if isinstance(record, JobState))
         # Do not compare with `handlers`, which can lack a handler whose jobs are all paused.
         with_try = [one.job for one in readable if handler in (None, one.facts.handler) and waiting_try(one)]
@@ -80,7 +80,7 @@ def _candidates(listing: JobListing, handlers: Collection[str], limit: int | Non
     """Return the names of the jobs to read, and the handlers of which the limit has left jobs out."""
     queries = [FindJobs("due", handler) for handler in sorted(handlers)]
     queries.append(FindJobs("paused", min_ms=listing.now_ms + 1))
-    first_pages = listing.store.send_requests([query._replace(limit=NEXT_JOBS) for query in queries], listing.timeout)
+    first_pages = listing.store.send_requests([query._replace(limit=NEXT_JOBS) for query in queries])
 
     names: list[str] = []
     capped_handlers: set[str] = set()
@@ -91,7 +91,7 @@ def _candidates(listing: JobListing, handlers: Collection[str], limit: int | Non
         rest = query._replace(max_ms=listing.now_ms + MAX_DOUBLED_DELAY_MS) if is_for_one_day else query
         if len(page.jobs) < NEXT_JOBS or page.jobs[-1].time_ms > rest.max_ms:
             continue
-        further = list(walk_index(listing.store, rest, listing.timeout, remaining + 1, after=page.jobs[-1]))
+        further = list(walk_index(listing.store, rest, remaining + 1, after=page.jobs[-1]))
         if len(further) > remaining:
             further.pop()
             capped_handlers.add(query.handler)

@@ -13,7 +13,7 @@ from leaselib._config.callables import is_defined_anew
 from leaselib._config.jobs import Job
 from leaselib._hosts.stack import is_interactive
 from leaselib._operations.local_jobs import JobLookup
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import BoundStore
 from leaselib._util.logs import get_logger
 from leaselib.errors import UnknownJobError
 
@@ -27,6 +27,12 @@ class OwnerInternals(JobLookup, Protocol):
         """Return whether the scheduler has opened a memory store of its own."""
 
 
+class OwnerStore(Protocol):
+    """The part of `Store` that this module uses."""
+
+    def _bind(self) -> BoundStore: ...
+
+
 class JobOwner(Protocol):
     """The part of `Scheduler` that this module uses."""
 
@@ -38,7 +44,7 @@ class JobOwner(Protocol):
         """The instance's name, or None if it is not running."""
 
     @property
-    def store(self) -> Storage:
+    def store(self) -> OwnerStore:
         """The store that holds the leases."""
 
     def remove(self, name: str) -> None:
@@ -51,7 +57,7 @@ def remove_earlier_definitions(job: Job, owner: JobOwner, others: Iterable[JobOw
         earlier_job = other._internals.find_job(job.name)
         if earlier_job is None or other.runner is None:
             continue  # That scheduler lacks the job, or is not running.
-        if owner.store._location() == other.store._location():
+        if owner.store._bind().location() == other.store._bind().location():
             is_replaced = replace or is_defined_anew(job.func, earlier_job.func)
             advice = "Pass replace=True to remove it"
         elif owner._internals.opened_memory_store() and other._internals.opened_memory_store():

@@ -17,18 +17,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from weakref import WeakValueDictionary
 
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import BoundStore
 
 _locks: WeakValueDictionary[tuple[int, int, str, int], threading.RLock] = WeakValueDictionary()
 _call_numbers = itertools.count()
 
 
 @contextmanager
-def turn_to_retry(store: Storage, job: str, max_wait_ms: float) -> Iterator[None]:
+def turn_to_retry(store: BoundStore, job: str, max_wait_ms: float) -> Iterator[None]:
     """Join a job's next queue, and wait until no other thread in it is retrying. After `max_wait_ms`, go on anyway."""
     queue_count = store.max_connections or 1  # A store without a limit is local, where one queue is fastest.
     queue = next(_call_numbers) % queue_count
-    key = (os.getpid(), id(store), job, queue)  # A forked child must not wait for its parent's threads.
+    key = (os.getpid(), id(store.client), job, queue)  # A forked child must not wait for its parent's threads.
     # The lock is reentrant, because a signal handler or a greenlet can run in the thread that holds it.
     lock = _locks.setdefault(key, threading.RLock())
     has_turn = lock.acquire(timeout=min(max(0, max_wait_ms) / 1000, threading.TIMEOUT_MAX))

@@ -11,7 +11,7 @@ from typing import Any
 
 from leaselib._hosts.commit_callbacks import Transaction
 from leaselib._hosts.django import transactions
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import BoundStore
 from leaselib._transactions import hosts, journal
 from leaselib.errors import ConfigurationError
 
@@ -31,7 +31,7 @@ class Route:
     is_in_test_case = False
     joinable: Any | None = None
 
-    def __init__(self, store: Storage, connection: Any, using: str | None) -> None:
+    def __init__(self, store: BoundStore, connection: Any, using: str | None) -> None:
         if connection is not None and using is not None:
             raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")
         self.connection = connection
@@ -47,14 +47,14 @@ class Route:
         if self.connection is not None:
             self.atomic = transactions.atomic_connection(transactions.alias_of(self.connection))
         else:
-            self.atomic = hosts.followed_connection(self._store, self._using)
+            self.atomic = hosts.followed_connection(self._store.client, self._using)
             self._may_need_using = self._using is None
         if self.atomic is None:
             if self.connection is None and self._using is None:
                 self._followed = hosts.followed_session()
             return
         self.is_in_test_case = transactions.is_in_test_case(self.atomic)
-        if not self.is_in_test_case and self._store._can_join_transaction_of(self.atomic):
+        if not self.is_in_test_case and self._store.can_join_transaction_of(self.atomic):
             self.joinable = self.atomic
         if self.connection is None and transactions.will_commit(self.atomic):
             self._followed = transactions.Atomic(self.atomic)
@@ -85,7 +85,7 @@ class Route:
         """
         if self.is_direct:
             return None
-        callback, _ = journal.last_change(self._store, name)
+        callback, _ = journal.last_change(self._store.client, name)
         if isinstance(callback, journal.Joined):
             return None
         if isinstance(callback, journal.WaitingCall) and callback.commit is None:

@@ -10,7 +10,7 @@ from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.manual_runs.early_starts import EarlyStarts
 from leaselib._operations.selection import Selection
 from leaselib._operations.settling import Settler
-from leaselib._operations.storage import Storage
+from leaselib._operations.storage import BoundStore
 from leaselib._operations.updates import Edit
 from leaselib._transactions.calls import JobChanges
 
@@ -18,18 +18,16 @@ from leaselib._transactions.calls import JobChanges
 class TryActions(BulkActions):
     """Starts or deletes the jobs that a selection names. In a transaction, the commit does that."""
 
-    def __init__(self, store: Storage, changes: JobChanges, *, actor: str | None, reason: str, timeout: float) -> None:
-        super().__init__(store, actor=actor, reason=reason, timeout=timeout)
+    def __init__(self, store: BoundStore, changes: JobChanges, *, actor: str | None, reason: str) -> None:
+        super().__init__(store, actor=actor, reason=reason)
         self._changes = changes
 
     def start_tries(self, selection: Selection) -> BulkResult:
         def prepare(_name: str, settler: Settler) -> Edit:
             starts = EarlyStarts(
-                self._store,
+                settler.store,
                 actor=self._actor,
                 reason=self._reason,
-                timeout=self._timeout,
-                connection=settler.connection,
             )
             return Edit(starts.plan_try, lambda _is_changed: None)
 

@@ -16,7 +16,7 @@ from leaselib._missing.kinds import is_one_off
 from leaselib._operations.bulk import BulkActions, BulkResult
 from leaselib._operations.reviews import SEARCHED_RUNS
 from leaselib._operations.selection import Selection
-from leaselib._operations.storage import Storage, read_handler_pauses, send_all
+from leaselib._operations.storage import BoundStore, read_handler_pauses
 from leaselib._operations.stored_jobs.put_planning import current_definition, plan_delete
 from leaselib._operations.updates import Change, Plan, Result, update_job
 from leaselib._transfer.items import JobItem, RunItem
@@ -49,9 +49,9 @@ class Work(NamedTuple):
         return self.status in ("waiting", "upcoming")
 
 
-def read_work(store: Storage, selection: Selection, job: str | None, timeout: float) -> Iterator[Work]:
+def read_work(store: BoundStore, selection: Selection, job: str | None) -> Iterator[Work]:
     """Yield the work in doubt of one job, or else of the selected ones. Raise the error of an unreadable job."""
-    for states in all_jobs(store, timeout) if job is None else [store.job_states([job], 1, timeout)]:
+    for states in all_jobs(store) if job is None else [store.job_states([job], 1)]:
         for state in states.values():
             if isinstance(state, StoreError):
                 raise state
@@ -84,7 +84,7 @@ class Decisions(BulkActions):
 
     def decide(self, selection: Selection, decision: ReviewDecision) -> BulkResult:
         """Apply a decision to the jobs that the selection names."""
-        pauses = read_handler_pauses(self._store, self._timeout)
+        pauses = read_handler_pauses(self._store)
 
         def plan(state: JobState, now_ms: int) -> Change | None:
             covered = list(filter(decision.covers, _work_of(state)))
@@ -102,7 +102,7 @@ class Decisions(BulkActions):
 
         def write(plans: dict[str, Plan]) -> dict[str, Result]:
             if decision.releases:
-                for state in self._store.job_states(plans, 1, self._timeout).values():
+                for state in self._store.job_states(plans, 1).values():
                     if isinstance(state, JobState):
                         self._continue_from_checkpoint(state, decision, pauses)
             return self._write(plans)
@@ -132,11 +132,11 @@ class Decisions(BulkActions):
             handler_pause = pauses.of_job(state.facts.handler or "", state.job)
             return doubt.change_between(state, doubt.settled(state, handler_pause, now_ms))
 
-        update_job(self._store, state.job, settle, timeout=self._timeout)  # The rerun supersedes the due slots.
+        update_job(self._store, state.job, settle)  # The rerun supersedes the due slots.
         slot_ms = max(self._now_ms(), state.newest.slot_ms + 1 if state.newest else 0)
         run = RunItem(slot_ms, "unfinished", None, checkpoint.slot_ms, checkpoint.text, current_definition(state))
         claim, release = run_requests(JobItem(state.job, runs=(run,)), state.facts.version)
-        response, _ = send_all(self._store, [claim, release], self._timeout, None)
+        response, _ = self._store.send_all([claim, release])
         if not isinstance(response, ClaimResponse) or response.outcome != "won":
             raise StoreError(
                 f"Job {state.job!r} cannot continue from its checkpoint now, because another of its runs is in the "

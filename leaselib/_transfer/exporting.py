@@ -25,7 +25,7 @@ from leaselib._missing import doubt, failed_runs
 from leaselib._operations.results import JobErrors
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection, hidden_jobs
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_handler_pauses
+from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore, read_handler_pauses
 from leaselib._transfer.items import (
     MAX_EXPIRED_ATTEMPTS,
     End,
@@ -74,32 +74,32 @@ class ExportResult:
         self.last_activity_ms = max(self.last_activity_ms, job.last_activity_ms)
 
 
-def export_lines(store: Storage, result: ExportResult, timeout: float) -> Iterator[Line]:
+def export_lines(store: BoundStore, result: ExportResult) -> Iterator[Line]:
     """Yield the lines of an export, and count them in `result`. Handler pauses come before the jobs that they pause.
 
     If a job cannot be read, the end line is missing, so that an import does not take the export for a complete one.
     """
-    now_ms = to_ms(store.now(timeout=timeout))
+    now_ms = to_ms(store.now())
     yield Header(now_ms)
-    pauses = read_handler_pauses(store, timeout)
+    pauses = read_handler_pauses(store)
     for handler, pause in sorted(pauses.own.items()):
         result.paused_handlers += pause.is_active(now_ms)
         yield HandlerItem(handler, pause)
     # Include the jobs that lists hide, such as those that a deploy seems to have removed, because they may come back.
-    candidates = chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout, for_export=True))
+    candidates = chain(Selection().candidates(store), hidden_jobs(store, for_export=True))
     unreadable: set[str] = set()  # Both queries can yield the same unreadable job, which must be reported only once.
     for names in batched((name for name in candidates if name not in unreadable), JOBS_PER_QUERY):
-        states = store.job_states(names, 2, timeout)  # Count up to two runs, to see whether there are older ones.
-        now_ms = to_ms(store.now(timeout=timeout))
+        states = store.job_states(names, 2)  # Count up to two runs, to see whether there are older ones.
+        now_ms = to_ms(store.now())
         for name, state in states.items():
             try:
                 if isinstance(state, StoreError):
                     raise state
                 # `portable_state` drops the failures whose work a later run has done. The export may omit that later
                 # run, so the new store would otherwise list them as missing.
-                review = read_review(store, doubt.without_hold(state), timeout)
+                review = read_review(store, doubt.without_hold(state))
                 portable = _with_hold(review.portable_state(), pauses, now_ms)
-                job = job_item(portable, now_ms, [*review.failures, *_older_runs(store, state, timeout)])
+                job = job_item(portable, now_ms, [*review.failures, *_older_runs(store, state)])
             except StoreError as error:
                 if error.job is None:
                     raise
@@ -137,7 +137,7 @@ def job_item(state: JobState, now_ms: int, older_runs: Sequence[RunRecord] = ())
         raise StoreError(f"The definition is malformed. {MALFORMED_DEFINITION_ADVICE}", job=state.job) from None
 
 
-def _older_runs(store: Storage, state: JobState, timeout: float) -> list[RunRecord]:
+def _older_runs(store: BoundStore, state: JobState) -> list[RunRecord]:
     """Return up to two older runs that the export needs. Omit either one if it is the job's newest run.
 
     One is the last success that is not a rerun, which handlers read as `ctx.previous`. The other, for a job in code, is
@@ -154,7 +154,7 @@ def _older_runs(store: Storage, state: JobState, timeout: float) -> list[RunReco
     found: list[RunRecord] = []
     limit = FIRST_SEARCHED_RUNS
     while len(found) < len(criteria):
-        runs = store.send_request(ListRuns(state.job, limit), timeout)
+        runs = store.send_request(ListRuns(state.job, limit))
         found = []
         for is_wanted in criteria:
             newest_match = next(filter(is_wanted, runs), None)

@@ -199,7 +199,7 @@ class Importer(Action):
 
     def _ask_for_review(self) -> None:
         """Make monitoring report the work in doubt that a file has brought, unless it reports a restore already."""
-        pauses = read_handler_pauses(self._store, self._timeout)
+        pauses = read_handler_pauses(self._store)
         if pauses.open_restore is None:
             unknown_until_ms = pauses.last_restore.unknown_until_ms if pauses.last_restore else 0
             self._send(LastRestore("unreviewed", self._now_ms(), unknown_until_ms).to_request())
@@ -224,7 +224,7 @@ class Importer(Action):
     def _import_handler(self, item: HandlerItem) -> Result:
         if item.name == HOLD:
             return False  # Release 1.2 exports the hold, which must not stop this store's own jobs.
-        current = read_handler_pauses(self._store, self._timeout).own.get(item.name)
+        current = read_handler_pauses(self._store).own.get(item.name)
         if current is not None:
             return False if current == item.pause else ConflictError()
         self._send(PutEntry(EntryKind.HANDLER_PAUSES, item.name, item.pause.encode()))
@@ -237,7 +237,7 @@ class Importer(Action):
         """
         outcomes: dict[str, Result] = {}
         missing: list[JobItem] = []
-        states = self._store.job_states(jobs, 1, self._timeout)
+        states = self._store.job_states(jobs, 1)
         now_ms = self._now_ms()
         for _, job in jobs.values():
             state = states[job.name]
@@ -253,7 +253,7 @@ class Importer(Action):
                 outcomes[job.name] = error
         outcomes |= self._record_runs(missing)
         plans = {job.name: partial(self._plan_creation, job) for job in missing if job.name not in outcomes}
-        outcomes |= update_jobs(self._store, plans, timeout=self._timeout)
+        outcomes |= update_jobs(self._store, plans)
         for number, job in jobs.values():
             yield number, job, outcomes[job.name]
 
@@ -270,7 +270,7 @@ class Importer(Action):
         for job in jobs:
             requests += [(job.name, request) for request in run_requests(job)]
         # One batch claims and ends each run, so that an interrupted import does not leave it running.
-        responses = self._store.send_batch([request for _, request in requests], self._timeout)
+        responses = self._store.send_batch([request for _, request in requests])
         for (name, _), response in zip(requests, responses, strict=True):
             if isinstance(response, StoreError) and response.job is None:
                 raise response  # The whole store has failed.

@@ -26,7 +26,7 @@ from leaselib._operations.action import ALL_JOBS
 from leaselib._operations.results import JobErrors
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection, hidden_jobs
-from leaselib._operations.storage import JOBS_PER_QUERY, Storage, read_handler_pauses, send_all, walk_index
+from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore, read_handler_pauses, walk_index
 from leaselib._operations.stored_jobs.put_planning import current_definition, new_version
 from leaselib._operations.updates import Change, Result, update_jobs
 from leaselib._transfer import merging
@@ -39,10 +39,10 @@ from leaselib._util.batching import batched
 from leaselib.errors import LeaselibError, StoreError
 
 
-def all_jobs(store: Storage, timeout: float) -> Iterator[dict[str, JobState | StoreError]]:
+def all_jobs(store: BoundStore) -> Iterator[dict[str, JobState | StoreError]]:
     """Yield the states of all jobs in batches, including the hidden ones."""
-    for names in batched(chain(Selection().candidates(store, timeout), hidden_jobs(store, timeout)), JOBS_PER_QUERY):
-        yield store.job_states(names, 1, timeout)
+    for names in batched(chain(Selection().candidates(store), hidden_jobs(store)), JOBS_PER_QUERY):
+        yield store.job_states(names, 1)
 
 
 def is_newer(state: JobState, export: CheckedExport) -> bool:
@@ -99,16 +99,15 @@ class Restorer(Importer):
 
     def __init__(
         self,
-        store: Storage,
+        store: BoundStore,
         export: CheckedExport | None,
         *,
         is_rewound: bool,
         created_ms: int,
         actor: str | None,
         reason: str,
-        timeout: float,
     ) -> None:
-        super().__init__(store, actor=actor, reason=reason, timeout=timeout)
+        super().__init__(store, actor=actor, reason=reason)
         self.merged: dict[str, list[str]] = {}
         self.abandoned: dict[str, StoredDefinition | None] = {}
         self._export = export
@@ -116,7 +115,7 @@ class Restorer(Importer):
         self._is_rewound = is_rewound
         was_emptied = export is not None and not is_rewound and export.made_ms < created_ms
         self._emptied_ms = created_ms if was_emptied else None
-        self._pauses = read_handler_pauses(store, timeout)
+        self._pauses = read_handler_pauses(store)
 
     def restore(self, *, force: bool, progress: Callable[[str], None]) -> ImportResult:
         """Hold the jobs of a rewound store, and then import the backup. Errors leave the restore unfinished."""
@@ -143,14 +142,14 @@ class Restorer(Importer):
 
     def _end_unfinished_runs(self, errors: JobErrors) -> None:
         """End the runs that a rewound store has brought back, so that no instance takes them over."""
-        running = {entry.job for entry in walk_index(self._store, FindJobs("running"), self._timeout)}
+        running = {entry.job for entry in walk_index(self._store, FindJobs("running"))}
         items = () if self._export is None else self._export.read_items()
         exported = {item.name: item for item in items if isinstance(item, JobItem) and item.name in running}
         for names in batched(sorted(running), JOBS_PER_QUERY):
-            outcomes = update_jobs(self._store, dict.fromkeys(names, _plan_saving_checkpoint), timeout=self._timeout)
+            outcomes = update_jobs(self._store, dict.fromkeys(names, _plan_saving_checkpoint))
             _add_errors(errors, outcomes)
             requests: list[Request[object]] = []
-            for name, state in self._store.job_states(names, 0, self._timeout).items():
+            for name, state in self._store.job_states(names, 0).items():
                 if isinstance(state, StoreError) or isinstance(outcomes[name], LeaselibError):
                     continue
                 for run in state.unfinished:
@@ -160,7 +159,7 @@ class Restorer(Importer):
                         requests += completion_requests(exported[name], run)
                     requests.append(Cancel(name, run.slot_ms, run.cancel_request or doubt.RUN_ERROR))
                     requests.append(Release(name, run.slot_ms, run.token, None))  # This ends a lease that looks live.
-            send_all(self._store, requests, self._timeout, None)
+            self._store.send_all(requests)
 
     def _hold_own_jobs(self, errors: JobErrors, progress: Callable[[str], None]) -> None:
         def plan(state: JobState, now_ms: int) -> Change | None:
@@ -173,18 +172,18 @@ class Restorer(Importer):
         if errors.count:
             return
         # Begin with the jobs in code, because an unfinished restore stops only the stored jobs.
-        in_code = [entry.job for entry in walk_index(self._store, FindJobs("code"), self._timeout)]
-        _add_errors(errors, update_jobs(self._store, dict.fromkeys(in_code, plan), timeout=self._timeout))
+        in_code = [entry.job for entry in walk_index(self._store, FindJobs("code"))]
+        _add_errors(errors, update_jobs(self._store, dict.fromkeys(in_code, plan)))
         count, done = len(in_code), set(in_code)
-        for states in all_jobs(self._store, self._timeout):
+        for states in all_jobs(self._store):
             plans = {name: plan for name in states if name not in done}
-            _add_errors(errors, update_jobs(self._store, plans, timeout=self._timeout))
+            _add_errors(errors, update_jobs(self._store, plans))
             count += len(plans)
             progress(f"Checked {count:,} of the store's jobs")
 
     def _held(self, state: JobState, new: Doubt) -> JobState:
         # Undo the hold of an earlier restore. The job may have been released since the backup, and then have run.
-        review = read_review(self._store, doubt.without_hold(state), self._timeout)
+        review = read_review(self._store, doubt.without_hold(state))
         held = doubt.hold(review, self._pauses.own.get(state.facts.handler or ""), new)
         if held.facts.is_stored:
             # The store refuses a claim under the old version, which an instance may have read before the hold.
@@ -205,12 +204,12 @@ class Restorer(Importer):
         if self._is_rewound and item.name in self._pauses.own:
             self._send(PutEntry(EntryKind.HANDLER_PAUSES, item.name, item.pause.encode()))
         outcome = super()._import_handler(item)
-        self._pauses = read_handler_pauses(self._store, self._timeout)
+        self._pauses = read_handler_pauses(self._store)
         return outcome is True
 
     def _import_jobs(self, jobs: dict[str, tuple[int, JobItem]]) -> Iterator[tuple[int, Item, Result]]:
         # The file has each of these jobs, so a repeated restore can still create one that has been removed.
-        removals = update_jobs(self._store, dict.fromkeys(jobs, self._plan_removal), timeout=self._timeout)
+        removals = update_jobs(self._store, dict.fromkeys(jobs, self._plan_removal))
         for name, (_, job) in jobs.items():
             for run in job.runs:
                 if job.stored is None and run.definition is not None and not run.has_ended:
@@ -255,7 +254,7 @@ class Restorer(Importer):
         """Keep the jobs that the store has. If it has created them again after a loss, add what the backup knows."""
         outcomes: dict[str, Result] = {}
         to_merge, without_runs = [], []
-        states = self._store.job_states([job.name for job in jobs], 1, self._timeout) if jobs else {}
+        states = self._store.job_states([job.name for job in jobs], 1) if jobs else {}
         for job in jobs:
             state = states[job.name]
             outcomes[job.name] = False
@@ -270,7 +269,7 @@ class Restorer(Importer):
                     without_runs.append(job._replace(runs=successes))
         refused = self._record_runs(without_runs) if without_runs else {}  # These runs give a job its `ctx.previous`.
         plans = {job.name: partial(self._plan_merge, job) for job in to_merge}
-        for name, outcome in update_jobs(self._store, plans, timeout=self._timeout).items():
+        for name, outcome in update_jobs(self._store, plans).items():
             if isinstance(outcome, LeaselibError):
                 outcomes[name] = outcome
                 self.merged.pop(name, None)

@@ -72,7 +72,7 @@ def bulk_actions(store: Store, args: argparse.Namespace, observer: Observer | No
 
     try:
         with ProgressDisplay() as progress:
-            yield BulkActions(store, actor=args.actor, reason=args.reason, timeout=args.timeout, observer=observe)
+            yield BulkActions(store._bind(args.timeout), actor=args.actor, reason=args.reason, observer=observe)
     except BaseException:
         if changed:
             print_error(f"Stopped after changing at least {changed:,} of the jobs. Repeat the command to continue.")

@@ -51,7 +51,7 @@ def _list_tries(store: Store, args: argparse.Namespace, prefix: str = "") -> Wai
         def show(read: int, total: int) -> None:
             progress.show(f"Searched {read:,} of {total:,} waiting jobs.")
 
-        tries = read_waiting_tries(JobListing(store, None, args.timeout), args.handler, args.error, prefix, show)
+        tries = read_waiting_tries(JobListing(store._bind(args.timeout), None), args.handler, args.error, prefix, show)
     if not args.json:
         print_waiting_tries(tries.groups, progress={})
         if not tries:

@@ -26,7 +26,7 @@ def describe_stranded_jobs(scheduler: Scheduler, store: Store, databases: Iterab
     for file in sorted(files):
         for namespace, count in SQLiteStore(file)._count_waiting_jobs(handlers).items():
             url = shlex.quote(sqlite_url(str(file), namespace))
-            program = shlex.join(store._invocation.program)
+            program = shlex.join(store._client.invocation.program)
             warnings.append(
                 f"{file} still has waiting stored jobs ({count}), but leaselib now uses another store, and does not "
                 f"run them. Unless you have already moved them, run `leaselib export {url} --output jobs.jsonl` and "

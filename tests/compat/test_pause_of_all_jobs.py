@@ -42,7 +42,7 @@ def old_command(url, tmp_path):
 
 def state_of(store):
     jobs = overview(store)
-    found = find_pause_of_all_jobs(read_handler_pauses(store, 10), to_ms(store.now()), jobs)
+    found = find_pause_of_all_jobs(read_handler_pauses(store._bind(10)), to_ms(store.now()), jobs)
     return found and found.state, [job.name for job in jobs if job.paused]
 
 

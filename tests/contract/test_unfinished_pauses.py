@@ -36,7 +36,7 @@ def filled(store, monkeypatch):
 
 def state_of(store):
     """Return what a page that reads no job knows."""
-    found = find_pause_of_all_jobs(read_handler_pauses(store, 10), to_ms(store.now()))
+    found = find_pause_of_all_jobs(read_handler_pauses(store._bind(10)), to_ms(store.now()))
     return found and found.state
 
 

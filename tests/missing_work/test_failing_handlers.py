@@ -143,7 +143,7 @@ def test_outage_is_still_seen_after_its_oldest_jobs_were_deleted(capsys):
 def test_burst_of_failures_is_reported_while_two_of_its_watched_jobs_remain(site, burst):
     site.enqueue(burst)
     site.simulation.advance(minutes=2)
-    watched = list(reported_tries(read_fleet(site.store), "mail"))
+    watched = list(reported_tries(read_fleet(site.store._bind()), "mail"))
     assert len(watched) == min(burst, MAX_REPORTED_TRIES)
     for job in watched[:-2]:
         site.scheduler.cancel(job)
@@ -165,11 +165,11 @@ def test_watched_jobs_cover_the_last_quarter_of_an_hour_of_a_long_outage(interva
 
 def test_check_takes_one_round_trip_for_all_suspect_handlers_and_otherwise_none(site, monkeypatch):
     def check():
-        fleet, batches, execute = read_fleet(site.store), [], site.store.execute
+        fleet, batches, execute = read_fleet(site.store._bind()), [], site.store.execute
         now_ms = to_ms(site.simulation.now)
         with monkeypatch.context() as patch:
             patch.setattr(site.store, "execute", lambda *batch: batches.append(batch) or execute(*batch))
-            return [handler.name for handler in find_failing_handlers(site.store, fleet, now_ms, 5)], len(batches)
+            return [handler.name for handler in find_failing_handlers(site.store._bind(5), fleet, now_ms)], len(batches)
 
     assert check() == ([], 0)
     for _ in range(14):

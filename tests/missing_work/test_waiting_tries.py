@@ -93,7 +93,7 @@ def test_screens_admit_their_limit_and_the_command_that_they_name_has_none(site,
 @pytest.mark.slow
 def test_screens_do_not_read_the_reminders_of_later_days(site):
     site.put_reminders(60, timedelta(days=2))
-    listing = JobListing(site.store, None, 5)
+    listing = JobListing(site.store._bind(5), None)
     assert screens.tries_by_error(listing).searched == try_search.NEXT_JOBS
     assert try_search.find_tries(listing, "mail").searched == 65
 

@@ -17,9 +17,9 @@ from tests.support.stored_runs import state_of
 
 def put_in_doubt(store):
     def plan(state, now_ms):
-        return doubt.change_between(state, doubt.hold(read_review(store, state, 10), None, Doubt(now_ms)))
+        return doubt.change_between(state, doubt.hold(read_review(store._bind(10), state), None, Doubt(now_ms)))
 
-    assert update_job(store, "launch", plan, timeout=10)
+    assert update_job(store._bind(10), "launch", plan)
 
 
 @pytest.mark.parametrize("cancels", [False, True])

@@ -140,7 +140,7 @@ def test_one_of_two_repairs_is_stopped_and_the_other_finishes(browser, cluster_u
     with phone(browser, scheduler) as page:
         page.set_default_timeout(60_000)
         until(lambda: len(failed) == count, "the failures", 120)
-        until(lambda: JobListing(scheduler.store, None, 10).count("failed").value == count, "their records")
+        until(lambda: JobListing(scheduler.store._bind(10), None).count("failed").value == count, "their records")
         is_fixed.set()
         scheduler.pause(handler="mail")
         status = page.get_by_role("region", name="Status")

@@ -11,7 +11,6 @@ from leaselib._operations.reviews import read_review
 from leaselib._operations.updates import update_jobs
 from leaselib._runtime.housekeeping.scan import Scan, Walk
 from leaselib.errors import StoreError
-from leaselib.stores import DEFAULT_TIMEOUT_S
 
 
 def continue_sweep(scan: Scan) -> None:
@@ -36,9 +35,9 @@ def _copy_failed_slots(scan: Scan, names: list[str]) -> bool:
     def plan(state: JobState, _now_ms: int) -> Change | None:
         if not needs_copying(state) or not scan.should_continue():
             return None
-        return edits.copy_failed_slots(state, read_review(scan.store, state, DEFAULT_TIMEOUT_S))
+        return edits.copy_failed_slots(state, read_review(scan.store._bind(), state))
 
     records = scan.store.send_request(GetJobStates(tuple(names)))
     plans = {state.job: plan for state in records if isinstance(state, JobState) and needs_copying(state)}
-    results = update_jobs(scan.store, plans, timeout=DEFAULT_TIMEOUT_S)
+    results = update_jobs(scan.store._bind(), plans)
     return not any(isinstance(result, StoreError) for result in results.values())

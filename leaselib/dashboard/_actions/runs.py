@@ -8,7 +8,7 @@ from leaselib._operations.manual_runs.reruns import Reruns
 from leaselib.dashboard._actions.slots import check_slot_unchanged, chosen_slot, named_slot
 from leaselib.dashboard._actions.submission import ActionRejectedError, StaleFormError, Submission
 from leaselib.errors import StoreError
-from leaselib.stores import DEFAULT_TIMEOUT_S, RunRefusedError, Store
+from leaselib.stores import RunRefusedError, Store
 
 RUN_WAIT_S = 10.0
 """How long "Run now" waits for an instance to start the run. This spans several polls for run requests."""
@@ -32,7 +32,7 @@ def rerun(store: Store, form: Submission) -> Run:
     # `only_if_missing` repeats the check until the request is stored. It also refuses a slot whose call is hung, so do
     # not pass it if the form has warned of such a call.
     only_if_missing = "missing" in form.fields and not job.hung_calls_on
-    reruns = Reruns(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    reruns = Reruns(store._bind(), actor=form.actor, reason=form.reason)
     try:
         return reruns.rerun(form.job, slot, RUN_WAIT_S, only_if_missing=only_if_missing)
     except RunRefusedError:
@@ -53,7 +53,7 @@ def cancel(store: Store, form: Submission) -> str | None:
             )
 
     form.check_unchanged(store)
-    action = CancelAndPurge(store, actor=form.actor, reason=form.reason, timeout=DEFAULT_TIMEOUT_S)
+    action = CancelAndPurge(store._bind(), actor=form.actor, reason=form.reason)
     result = action.cancel(form.job, named_slot(form), before_withdrawal=check_may_delete)
     if result.is_withdrawn:
         return "The one-off was waiting, and will not run."

@@ -22,7 +22,7 @@ from leaselib.dashboard._actions.submission import ActionRejectedError, StaleFor
 from leaselib.dashboard._http import parse_int
 from leaselib.dashboard._queries import is_slot_without_run
 from leaselib.dashboard._zones import format_in_zone
-from leaselib.stores import DEFAULT_TIMEOUT_S, Store
+from leaselib.stores import Store
 
 
 def named_slot(form: Submission, field: str = "slot") -> datetime:
@@ -53,8 +53,8 @@ def chosen_slot(store: Store, form: Submission) -> datetime:
 def check_slot_unchanged(store: Store, form: Submission, slot: datetime) -> None:
     """Raise `StaleFormError` if a slot's work may have been done since the form was shown."""
     if "missing" in form.fields:
-        state = read_state(store, form.job, 1, DEFAULT_TIMEOUT_S)
-        review, now_ms = read_review(store, state, DEFAULT_TIMEOUT_S), to_ms(store.now())
+        state = read_state(store._bind(), form.job, 1)
+        review, now_ms = read_review(store._bind(), state), to_ms(store.now())
         if not review.needs(review.last_try_ms(to_ms(slot), now_ms), now_ms):  # All tries of a one-off do one work.
             raise StaleFormError("This slot no longer needs a rerun, because it has been rerun or dismissed.")
     elif "latest" in form.fields:

@@ -16,7 +16,7 @@ from tests.support.stored_runs import state_of
 
 
 def is_indexed(world):
-    return [entry.job for entry in walk_index(world.store, FindJobs("lost"), 1)] == ["job"]
+    return [entry.job for entry in walk_index(world.store._bind(1), FindJobs("lost"))] == ["job"]
 
 
 def site_with_failures(*numbers, kind="stored", minutes=None):

@@ -212,7 +212,7 @@ def test_failed_slots_are_dismissed_singly_and_together(kind):
     assert job.store.dismiss("job", from_ms(slot(2))) == 0
     assert job.store.dismiss("job") == 1
     assert (job.view.failed, job.view.failed_slots) == (True, (from_ms(slot(1)), from_ms(slot(3))))
-    assert Dismissing(job.store, actor="ann", reason="", timeout=1).dismiss_failures("job") == 2
+    assert Dismissing(job.store._bind(1), actor="ann", reason="").dismiss_failures("job") == 2
     assert_is_healthy(job)
 
 

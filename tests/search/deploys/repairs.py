@@ -64,8 +64,8 @@ class Trial(World):
         self.advance(70_000 if plan.succeeds_first else 10_000)
 
         lost_slots = lost(self)
-        repair_plan = plan_repair(self.store, Selection(state="missing"), timeout=1)
-        PlannedRepair(self.store, repair_plan, actor="ann", reason="", timeout=1).run(math.inf)
+        repair_plan = plan_repair(self.store._bind(1), Selection(state="missing"))
+        PlannedRepair(self.store._bind(1), repair_plan, actor="ann", reason="").run(math.inf)
         self.advance(1_000)  # The runner records the last rerun after the repair has seen its success.
         return lost_slots
 

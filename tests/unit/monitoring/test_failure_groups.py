@@ -151,7 +151,7 @@ def test_row_selects_exactly_its_jobs(records, seed):
         records.run(f"job{number}", "failed", error=f"{choose(['Error', 'OSError'])}: {message}")
         records.put(f"job{number}", At(records.now), choose(["mail", "bill"]))
         records.update(f"job{number}", due=None)
-    listing = JobListing(records.store, None, 5)
+    listing = JobListing(records.store._bind(5), None)
     states = records.store.job_states(records.store.jobs(), 1)
     groups = failure_groups(listing).groups
     for text in {group.error for group in groups}:

@@ -14,7 +14,7 @@ FOREVER_MS = float("inf")
 
 
 def take_turn(store, job, max_wait_ms=FOREVER_MS):
-    with turn_to_retry(store, job, max_wait_ms):
+    with turn_to_retry(store._bind(), job, max_wait_ms):
         return True
 
 
@@ -32,18 +32,18 @@ def test_threads_that_share_a_connection_need_at_most_three_tries_each(store, mo
             tries.append(state)
             return updates.Change({"version": str(version)}, state.facts.expected("version"))
 
-        assert updates.update_job(store, "job", plan, timeout=30)
+        assert updates.update_job(store._bind(30), "job", plan)
         return len(tries)
 
     with ThreadPoolExecutor(count) as threads:
         assert sorted(threads.map(write, range(count))) == [1, 2, 3, 3, 3, 3, 3, 3]
-    assert not [key for key in retry_turns._locks if id(store) in key]
+    assert not [key for key in retry_turns._locks if id(store._client) in key]
 
 
 def test_turn_holds_up_only_other_threads_with_the_same_job_and_only_for_their_timeout():
     store = MemoryStore()
     with ThreadPoolExecutor() as threads:
-        with turn_to_retry(store, "job", 0):
+        with turn_to_retry(store._bind(), "job", 0):
             waiting = threads.submit(take_turn, store, "job")
             assert take_turn(store, "job")  # As a signal handler would.
             for arguments in [(store, "other"), (MemoryStore(), "job"), (store, "job", 10), (store, "job", -1)]:
@@ -58,11 +58,11 @@ def test_one_thread_for_each_connection_retries_at_once(max_connections, expecte
     store.max_connections = max_connections
     with ThreadPoolExecutor(1) as other_thread, ExitStack() as turns:
         for _ in range(expected - 1):
-            turns.enter_context(turn_to_retry(store, "job", 0))
+            turns.enter_context(turn_to_retry(store._bind(), "job", 0))
         assert other_thread.submit(take_turn, store, "job").result(30)
         for _ in range(expected):
-            turns.enter_context(turn_to_retry(store, "job", 0))
-        assert len([key for key in retry_turns._locks if id(store) in key]) == expected
+            turns.enter_context(turn_to_retry(store._bind(), "job", 0))
+        assert len([key for key in retry_turns._locks if id(store._client) in key]) == expected
 
 
 @pytest.mark.parametrize(("connection", "expected"), [(None, ["job"]), (object(), [])])
@@ -75,5 +75,5 @@ def test_call_queues_once_and_never_in_a_transaction(monkeypatch, connection, ex
 
     monkeypatch.setattr(updates, "turn_to_retry", record_turn)
     monkeypatch.setattr(updates, "_try_once", lambda *_: {"job": next(outcomes)})
-    assert updates.update_job(MemoryStore(), "job", lambda *_: None, timeout=30, connection=connection)
+    assert updates.update_job(MemoryStore()._bind(30, connection), "job", lambda *_: None)
     assert queued == expected

@@ -19,7 +19,7 @@ from tests.support.job_records import HOUR, START, job_page
 
 
 def jobs_of(records):
-    return JobListing(records.store, None, 5)
+    return JobListing(records.store._bind(5), None)
 
 
 def fail(records, job, error, handler="remind"):
@@ -138,7 +138,7 @@ def test_label_of_a_group_selects_exactly_its_jobs(records):
         assert {
             name
             for name, state in states.items()
-            if failures.has_error(failures.read_failure(records.store, state, 1), group.error)
+            if failures.has_error(failures.read_failure(records.store._bind(1), state), group.error)
         } == set(group.jobs)
 
 

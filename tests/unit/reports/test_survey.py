@@ -10,7 +10,7 @@ LATER = At(START + HOUR)
 
 
 def shown_jobs(surveyor, records):
-    listing = JobListing(records.store, None, 10)
+    listing = JobListing(records.store._bind(10), None)
     return {job.name for job in surveyor.take(listing, listing.counts(), records.now).jobs}
 
 

@@ -464,14 +464,14 @@ def test_export_with_a_malformed_job_has_the_others_but_no_end(old):
     old.put_jobs((name, "remind", FUTURE) for name in "ab")
     old.send_request(UpdateJobMetadata.of("a", {"stored": "{"}))
     result = ExportResult()
-    assert [getattr(line, "name", None) for line in export_lines(old, result, 10)] == [None, "b"]
+    assert [getattr(line, "name", None) for line in export_lines(old._bind(10), result)] == [None, "b"]
     assert "'a'" in result.errors.messages[0]
 
 
 def test_only_a_live_lease_counts_as_an_active_run(old, new):
     def count_active_runs(store):
         result = ExportResult()
-        list(export_lines(store, result, 10))
+        list(export_lines(store._bind(10), result))
         return result.active_runs
 
     for name in ("active", "handed-over"):

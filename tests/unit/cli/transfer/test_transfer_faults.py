@@ -37,7 +37,7 @@ def test_unreadable_job_that_two_indexes_have_is_reported_once(scripted, monkeyp
     scripted.update("job", expires=scripted.wall_ms())
     scripted.store.damage("job")
     result = ExportResult()
-    list(export_lines(scripted.store, result, 10))
+    list(export_lines(scripted.store._bind(10), result))
     assert result.errors.count == 1
 
 
@@ -211,7 +211,7 @@ def test_repair_has_the_same_plan_after_each_move(scripted, ignores_slot, calls,
     load(first, export(scripted.store))
     load(second, export(first))
     for store in (scripted.store, first, second):
-        assert [plan.calls for plan in plan_repair(store, Selection(state="missing"), 10).jobs] == [calls]
+        assert [plan.calls for plan in plan_repair(store._bind(10), Selection(state="missing")).jobs] == [calls]
 
 
 @pytest.mark.parametrize("is_overtaken", [False, True])

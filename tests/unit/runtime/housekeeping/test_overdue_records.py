@@ -305,7 +305,7 @@ def test_jobs_of_a_paused_handler_are_paused_and_hide_no_overdue_job(records, co
     with mock.patch.object(records.store, "job_states", wraps=records.store.job_states) as job_states:
         assert sorted(records.scan()) == ["bill 1:00:00", "report 1:00:00"]
         assert sorted(job_page(records.store, "overdue").names) == ["bill", "report"]
-        counts = JobListing(records.store, None, 5).counts()
+        counts = JobListing(records.store._bind(5), None).counts()
     assert sum(len(call.args[0]) for call in job_states.call_args_list) < 500
     assert (counts["overdue"], counts["paused"]) == ((2, False), (count, False))
     (view,) = overview(records.store, ["remind0"])

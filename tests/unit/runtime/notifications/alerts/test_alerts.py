@@ -369,7 +369,7 @@ def test_store_error_whose_end_is_never_reported_causes_no_hourly_alert(inbox, r
 )
 def test_no_alert_suggests_a_command_for_a_memory_store(inbox, name, reason):
     timeline = Timeline(inbox)
-    with invoked_as(MemoryStore()._invocation):
+    with invoked_as(MemoryStore()._client.invocation):
         for number in range(limits.MAX_TOPICS + 1):
             timeline.emit(name, reason, f"No. {number}")
         timeline.wait(10)

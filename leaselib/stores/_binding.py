@@ -1,0 +1,118 @@
+"""The one way in which other packages reach the private methods that each kind of store implements."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from leaselib._formats.entries import Entry
+from leaselib._formats.presence import Instance
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import GetJobStates, GetRun, Ping, Request
+from leaselib._leases.views import Run
+from leaselib._operations.storage import BoundStore
+from leaselib.errors import StoreError
+from leaselib.stores._finding import Finding, Usage
+from leaselib.stores._validation import check_slot
+
+if TYPE_CHECKING:
+    from leaselib.stores._base import Store
+
+T = TypeVar("T")
+
+
+class Binding(BoundStore):
+    """Implements `BoundStore`, and adds the checks of a store's health, which `Store` documents."""
+
+    def __init__(self, store: Store, timeout: float, connection: Any) -> None:
+        self.client = store._client
+        self.timeout = timeout
+        self.connection = connection
+        self.max_connections = store.max_connections
+        self.sharded = store.sharded
+        self.wait_replicas = store.wait_replicas
+        self._store = store
+
+    def __eq__(self, other: object) -> bool:
+        """Compare by value, so that a commit can tell which of its calls may share a batch."""
+        if not isinstance(other, Binding):
+            return NotImplemented
+        return self._store is other._store and self.timeout == other.timeout and self.connection is other.connection
+
+    def __hash__(self) -> int:
+        return hash((self.client, self.timeout))
+
+    def on(self, connection: Any) -> Binding:
+        return self if connection is self.connection else Binding(self._store, self.timeout, connection)
+
+    def send_batch(self, requests: Sequence[Request[T]]) -> Sequence[T | StoreError]:
+        if self.connection is None:
+            return self._store.send_batch(requests, self.timeout)
+        return self.send_requests(requests)
+
+    def send_requests(self, requests: Sequence[Request[T]]) -> list[T]:
+        if self.connection is None:
+            return self._store.send_requests(requests, self.timeout)
+        return self._store._send_batch_in_transaction(self.connection, requests)
+
+    def now(self) -> datetime:
+        if self.connection is None:
+            return self._store.now(timeout=self.timeout)
+        return self.send_request(Ping()).now
+
+    def job_states(self, jobs: Iterable[str], counted: int) -> dict[str, JobState | StoreError]:
+        if self.connection is None:
+            return self._store.job_states(jobs, counted, self.timeout)
+        names = tuple(jobs)
+        return dict(zip(names, self.send_request(GetJobStates(names, counted)), strict=True))
+
+    def get(self, job: str, slot: datetime) -> Run | None:
+        record = self.send_request(GetRun(job, check_slot(slot)))
+        return None if record is None else record.to_run()
+
+    def instances(self) -> list[Instance]:
+        return self._store.instances(timeout=self.timeout)
+
+    def instances_of(self, reports: list[Entry], now_ms: int) -> list[Instance]:
+        return self._store._build_instances(reports, now_ms, self.timeout)
+
+    def creation_ms(self) -> int | None:
+        return self._store._creation_ms()
+
+    def location(self) -> object:
+        return self._store._location()
+
+    def can_join_transaction_of(self, django_connection: Any) -> bool:
+        return self._store._can_join_transaction_of(django_connection)
+
+    def shares_file_with(self, django_connection: Any) -> bool:
+        return self._store._shares_file_with(django_connection)
+
+    def wait_for_instances(self, seconds: float) -> None:
+        self._store._wait_for_instances(seconds)
+
+    def wait_for_reruns(self, seconds: float) -> None:
+        self._store._wait_for_reruns(seconds)
+
+    # Checks of the store's health
+
+    @property
+    def has_start_check(self) -> bool:
+        return self._store._has_start_check
+
+    def check_at_start(self) -> Iterator[Finding]:
+        return self._store._check_at_start(self.timeout)
+
+    @property
+    def reports_usage(self) -> bool:
+        return self._store._reports_usage
+
+    def read_usage(self) -> Usage | None:
+        return self._store._read_usage(self.timeout)
+
+    def check_indexes(self, *, is_thorough: bool = True) -> list[Finding]:
+        return self._store._check_indexes(self.timeout, is_thorough=is_thorough)
+
+    def try_a_job(self) -> list[Finding]:
+        return self._store._try_a_job(self.timeout)
