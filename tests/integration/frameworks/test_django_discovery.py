@@ -86,8 +86,9 @@ def test_import_of_the_scheduler_decides_whether_tasks_py_is_imported(project):
         {"tasks/__init__.py": JOB},
         {"tasks/__init__.py": "from .prices import refresh", "tasks/prices.py": JOB},
         {"tasks/__init__.py": "", "tasks/prices.py": JOB, "tasks/tests.py": f"{JOB}\nraise SystemExit"},
+        {"tasks/testimonials.py": JOB, "tasks/test_testimonials.py": f"{JOB}\nraise SystemExit"},
     ],
-    ids=["byte order mark", "package", "module of a package", "module that its package does not import"],
+    ids=["byte order mark", "package", "module of a package", "module that its package does not import", "no test"],
 )
 def test_tasks_is_imported_in_each_form(project, files):
     for name, source in files.items():
