@@ -92,7 +92,6 @@ def test_text_around_a_secret_stays(text, shown):
     "text",
     [
         "invite(user=3, reset_password=False): the server answered 451",
-        "connect(password=None, host='db') timed out",
         "has_password=True\nsecond line",
         "sftp://files.example.com:22/orders/ann@example.com.csv does not exist",
         "ftps://10.0.0.7:990/ann@example.com",
@@ -108,6 +107,7 @@ def test_text_without_a_secret_stays(text):
         "invite(reset_password=False, password={})",
         "password=True{}",
         "password=None,{}",
+        "Client(password=None, token='{}')",
         "password=True {}",
         "password=false, {}",
         "sftp://ann:22/{}@files.example.com",
