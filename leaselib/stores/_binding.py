@@ -46,6 +46,9 @@ class Binding(BoundStore):
     def on(self, connection: Any) -> Binding:
         return self if connection is self.connection else Binding(self._store, self.timeout, connection)
 
+    def outside_transaction(self) -> Binding:
+        return self if self._store._has_one_writer else self.on(None)
+
     def send_batch(self, requests: Sequence[Request[T]]) -> Sequence[T | StoreError]:
         if self.connection is None:
             return self._store.send_batch(requests, self.timeout)

@@ -5,6 +5,7 @@
 
 import logging
 import sys
+import threading
 from contextlib import closing, contextmanager, suppress
 from datetime import datetime, timedelta, timezone
 from unittest import mock
@@ -208,6 +209,25 @@ def test_pause_after_a_put_works_on_the_shared_file_and_outlasts_a_rollback(shar
         assert describe(sharing) == paused
     assert describe(sharing) == (paused if commits else {"old": (TOMORROW.when, True)})
     assert list(sharing.store.paused_handlers()) == ["sms"]
+
+
+@pytest.mark.parametrize("actions", [("cancel", "pause"), ("pause", "cancel")], ids=" then ".join)
+def test_run_is_cancelled_beside_a_pause_on_the_shared_file(sharing, actions):
+    has_started = threading.Event()
+
+    @sharing.handler
+    def slow(ctx):
+        has_started.set()
+        ctx.sleep(60)
+
+    name = sharing.enqueue(slow, jitter=0)
+    with sharing:
+        assert has_started.wait(30)
+        with transaction.atomic():
+            save_row()
+            for action in actions:
+                getattr(sharing, action)(name)
+        assert sharing.store.runs(name)[0].error.startswith("cancelled by")
 
 
 def test_rollback_on_the_shared_file_keeps_the_order_of_a_pause_and_a_resume(sharing):
