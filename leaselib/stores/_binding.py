@@ -29,6 +29,7 @@ class Binding(BoundStore):
         self.client = store._client
         self.timeout = timeout
         self.connection = connection
+        self.can_fill_up = store._reports_usage
         self.max_connections = store.max_connections
         self.sharded = store.sharded
         self.wait_replicas = store.wait_replicas
@@ -106,10 +107,6 @@ class Binding(BoundStore):
 
     def check_at_start(self) -> Iterator[Finding]:
         return self._store._check_at_start(self.timeout)
-
-    @property
-    def reports_usage(self) -> bool:
-        return self._store._reports_usage
 
     def read_usage(self) -> Usage | None:
         return self._store._read_usage(self.timeout)
