@@ -86,9 +86,17 @@ def test_import_of_the_scheduler_decides_whether_tasks_py_is_imported(project):
         {"tasks/__init__.py": JOB},
         {"tasks/__init__.py": "from .prices import refresh", "tasks/prices.py": JOB},
         {"tasks/__init__.py": "", "tasks/prices.py": JOB, "tasks/tests.py": f"{JOB}\nraise SystemExit"},
+        {"tasks/prices.py": JOB, "tasks/__main__.py": f"{JOB}\nraise SystemExit"},
         {"tasks/testimonials.py": JOB, "tasks/test_testimonials.py": f"{JOB}\nraise SystemExit"},
     ],
-    ids=["byte order mark", "package", "module of a package", "module that its package does not import", "no test"],
+    ids=[
+        "byte order mark",
+        "package",
+        "module of a package",
+        "module that its package does not import",
+        "script",
+        "no test",
+    ],
 )
 def test_tasks_is_imported_in_each_form(project, files):
     for name, source in files.items():
