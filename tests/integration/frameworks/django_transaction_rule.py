@@ -123,6 +123,17 @@ def test_changed_job_shows_a_later_pause_or_resume_of_all_jobs(scheduler, is_pau
     assert before_commit[1:] == (is_paused, ["mail"] if is_paused else [])
 
 
+@pytest.mark.parametrize("slot", [None, TOMORROW.when], ids=["job", "slot"])
+def test_cancel_of_a_slot_spares_a_job_that_has_got_another_time(scheduler, slot):
+    scheduler.put_job("remind", "mail", TOMORROW)
+    with transaction.atomic():
+        scheduler.cancel("remind", slot)
+        other_request = threading.Thread(target=scheduler.store.put_job, args=("remind", "mail", NEXT_WEEK))
+        other_request.start()
+        other_request.join()
+    assert describe(scheduler) == ({} if slot is None else {"remind": (NEXT_WEEK.when, False)})
+
+
 def test_cancel_spares_a_job_that_has_become_recurring_before_the_commit(scheduler):
     scheduler.put_job("mail", "mail", TOMORROW)
     with transaction.atomic():
