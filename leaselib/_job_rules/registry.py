@@ -147,7 +147,7 @@ class StoredDefinition(NamedTuple):
     Attributes:
         handler: The name under which instances register the handler.
         schedule: A `Schedule.describe()` text.
-        kwargs: The handler's keyword arguments, as it receives them. `argument_types` says how they are stored.
+        kwargs: The handler's keyword arguments, as it receives them. `_formats.argument_types` encodes them.
         options: The job options that were given. Durations are in seconds.
         tz: The job's own time zone, if it has one that `schedule` does not name. It is new in format 12.
     """

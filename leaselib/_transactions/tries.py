@@ -24,11 +24,7 @@ class TryActions(BulkActions):
 
     def start_tries(self, selection: Selection) -> BulkResult:
         def prepare(_name: str, settler: Settler) -> Edit:
-            starts = EarlyStarts(
-                settler.store,
-                actor=self._actor,
-                reason=self._reason,
-            )
+            starts = EarlyStarts(settler.store, actor=self._actor, reason=self._reason)
             return Edit(starts.plan_try, lambda _is_changed: None)
 
         return self._follow(selection, "run", prepare, super().start_tries)

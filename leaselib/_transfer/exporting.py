@@ -26,16 +26,7 @@ from leaselib._operations.results import JobErrors
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore, read_handler_pauses
-from leaselib._transfer.items import (
-    MAX_EXPIRED_ATTEMPTS,
-    End,
-    HandlerItem,
-    Header,
-    JobItem,
-    Line,
-    RunItem,
-    StoredItem,
-)
+from leaselib._transfer.items import MAX_EXPIRED_ATTEMPTS, End, HandlerItem, Header, JobItem, Line, RunItem, StoredItem
 from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib._wording.remedies import MALFORMED_DEFINITION_ADVICE

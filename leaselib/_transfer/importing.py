@@ -31,13 +31,7 @@ from leaselib._operations.updates import Change, Result, update_jobs
 from leaselib._transfer.codec import encode_line
 from leaselib._transfer.items import HandlerItem, Item, JobItem
 from leaselib._transfer.reading import CheckedExport
-from leaselib._transfer.restoring import (
-    ConflictError,
-    check_missing,
-    is_restored,
-    plan_restore,
-    run_requests,
-)
+from leaselib._transfer.restoring import ConflictError, check_missing, is_restored, plan_restore, run_requests
 from leaselib._util import clock, randomness
 from leaselib._util.batching import batched_by_bytes
 from leaselib._util.logs import get_logger

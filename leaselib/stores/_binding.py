@@ -29,7 +29,7 @@ class Binding(BoundStore):
         self.client = store._client
         self.timeout = timeout
         self.connection = connection
-        self.can_fill_up = store._reports_usage
+        self.can_fill_up = store._can_fill_up
         self.max_connections = store.max_connections
         self.sharded = store.sharded
         self.wait_replicas = store.wait_replicas

@@ -13,7 +13,7 @@ from tests.support.job_records import Records
 
 
 class SmallStore(MemoryStore):
-    _reports_usage = True
+    _can_fill_up = True
 
     def __init__(self):
         self.time = Records()
