@@ -93,5 +93,5 @@ edit(
     "_transfer.exporting:_run_item",
     " or record.cancel_request is not None",
     "",
-    FailingTest("unit/cli/transfer/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
+    FailingTest("unit/transfer/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),
 )

@@ -1,0 +1,1 @@
+"""Tests of leaselib._transfer: export, import and restore."""
