@@ -4,10 +4,11 @@ import copy
 import io
 import json
 from itertools import count
+from unittest import mock
 
 import pytest
 
-from leaselib import At, Every, MemoryStore, RunRefusedError, Scheduler, overview
+from leaselib import At, Every, MemoryStore, RunRefusedError, Scheduler, StoreError, overview
 from leaselib._job_rules.withdrawals import calling_run
 from leaselib._leases.requests import FindJobs
 from leaselib._operations.repair.plan import plan_repair
@@ -15,6 +16,7 @@ from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._runtime.housekeeping.overdue import find_overdue
+from leaselib._transfer.importing import Importer
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
 from tests.support import stored_runs
@@ -309,6 +311,23 @@ def test_pause_that_comes_back_with_a_backup_is_named(site, tmp_path, is_rewound
         site.lose_store()
     for command in ("restore --rewound" if is_rewound else "restore paused.jsonl", "review --all --upcoming --release"):
         assert advice in " ".join(site.cli(f"{command} --yes").split())
+
+
+def test_export_during_an_unfinished_restore_spares_its_file(site, tmp_path):
+    rewind_after(site, tmp_path, LATER_RECORDS["later"])
+    current = (tmp_path / "current.jsonl").read_text()
+    with mock.patch.object(Importer, "run", side_effect=StoreError("The connection was lost.")):
+        site.cli("restore current.jsonl --rewound --yes", code=1)
+    assert "has not finished" in " ".join(site.cli("export --output current.jsonl", code=1).split())
+    assert (tmp_path / "current.jsonl").read_text() == current
+
+
+def test_export_keeps_a_file_whose_last_change_moved_an_older_job(site, tmp_path):
+    rewind_after(site, tmp_path, LATER_RECORDS["later"])
+    current = (tmp_path / "current.jsonl").read_text()
+    site.records.put("after the rewind", At(START + 12 * HOUR))
+    site.cli("export --output current.jsonl")
+    assert [kept.read_text() for kept in tmp_path.glob("current-*.jsonl")] == [current]
 
 
 def test_older_export_does_not_replace_a_newer_job(site):
