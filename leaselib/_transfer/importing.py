@@ -120,6 +120,11 @@ class Importer(Action):
         """Return how many items earlier imports of a file have handled."""
         return self._position(export.digest).done
 
+    def last_progress_ms(self, export: CheckedExport) -> int:
+        """Return when an import of a file last got further, or 0 if there was none."""
+        entries = self._send(ListEntries(EntryKind.IMPORTS))
+        return next((entry.at_ms for entry in entries if entry.name == export.digest), 0)
+
     def _await_turn(self, turn: PutEntry) -> None:
         if not self._take_turn(turn):
             _log.warning("Waiting for another import. One that was killed delays this by %d s.", TURN_MS // 1000)

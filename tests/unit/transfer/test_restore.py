@@ -330,6 +330,19 @@ def test_export_keeps_a_file_whose_last_change_moved_an_older_job(site, tmp_path
     assert [kept.read_text() for kept in tmp_path.glob("current-*.jsonl")] == [current]
 
 
+@pytest.mark.parametrize(("since", "code"), [("nothing", 0), ("an instance", 1), ("another restore", 1)])
+def test_file_of_an_earlier_rewind_is_refused_once_the_store_has_been_used(site, tmp_path, since, code):
+    rewind_after(site, tmp_path, LATER_RECORDS["due"])
+    site.cli("restore current.jsonl --rewound --yes")
+    site.records.set_time(6)
+    if since == "an instance":
+        site.records.start("b")
+        site.records.stop("b")
+    elif since == "another restore":
+        site.cli("restore backup.jsonl --rewound --yes --force")
+    assert "restored already" in " ".join(site.cli("restore current.jsonl --rewound --yes", code).split())
+
+
 def test_older_export_does_not_replace_a_newer_job(site):
     site.records.put("later", At(START + 10 * HOUR))
     site.records.put("newer", At(START + 10 * HOUR))
