@@ -23,9 +23,12 @@ class TryActions(BulkActions):
         self._changes = changes
 
     def start_tries(self, selection: Selection) -> BulkResult:
+        @cache  # The jobs of a batch share what this reads from the store.
+        def starts(settler: Settler) -> EarlyStarts:
+            return EarlyStarts(settler.store, actor=self._actor, reason=self._reason)
+
         def prepare(_name: str, settler: Settler) -> Edit:
-            starts = EarlyStarts(settler.store, actor=self._actor, reason=self._reason)
-            return Edit(starts.plan_try, lambda _is_changed: None)
+            return Edit(starts(settler).plan_try, lambda _is_changed: None)
 
         return self._follow(selection, "run", prepare, super().start_tries)
 

@@ -327,3 +327,37 @@ def test_each_call_is_written_although_a_name_is_missing(scheduler, simulation, 
     else:
         assert (describe(scheduler), scheduler.sent) == (before, [])
     assert caplog.text.count("With this version of Django") <= 1
+
+
+# Round trips
+
+
+def round_trips_of_commit(scheduler, calls):
+    store = scheduler.store
+    with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send_batch, transaction.atomic():
+        calls()
+        send_batch.reset_mock()
+    return send_batch.call_count
+
+
+@pytest.mark.parametrize("action", ["reschedule", "cancel"])
+def test_audit_entries_of_a_commit_share_a_round_trip(scheduler, action):
+    names = [f"remind:{number}" for number in range(40)]
+    scheduler.put_jobs((name, "mail", TOMORROW) for name in names)
+    arguments = [NEXT_WEEK] if action == "reschedule" else []
+    trips = round_trips_of_commit(scheduler, lambda: [getattr(scheduler, action)(name, *arguments) for name in names])
+    assert (trips, sorted(entry.job for entry in scheduler.store.audit_log())) == (3, sorted(names))
+
+
+def test_tries_of_a_commit_share_their_reads(scheduler, tries):
+    assert round_trips_of_commit(scheduler, tries.run_now) == 4  # The jobs, the pauses, the update and the audit entry.
+
+
+def test_enqueue_that_joins_the_transaction_ends_no_batch(sharing):
+    def calls():
+        for number in range(20):
+            sharing.enqueue("mail", connection=connection)
+            sharing.put_job(f"remind:{number}", "mail", TOMORROW)
+
+    assert round_trips_of_commit(sharing, calls) <= 2
+    assert len(describe(sharing)) == 41
