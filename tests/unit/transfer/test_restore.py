@@ -343,6 +343,30 @@ def test_file_of_an_earlier_rewind_is_refused_once_the_store_has_been_used(site,
     assert "restored already" in " ".join(site.cli("restore current.jsonl --rewound --yes", code).split())
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "repaired"),
+    [
+        (None, ["import backup.jsonl"], True),
+        ("dismiss launch --all-failures", ["import backup.jsonl"], False),
+        (None, ["restore backup.jsonl --yes"], False),
+        (None, ["restore backup.jsonl --yes", "review launch --drop"], False),
+        (None, ["restore backup.jsonl --yes", "review launch --release"], True),
+    ],
+    ids=["imported", "dismissed", "in doubt", "dropped", "released"],
+)
+def test_failed_one_off_in_code_is_repaired_only_if_it_is_wanted(site, tmp_path, before, after, repaired):
+    site.records.set_time(6)
+    site.records.register("launch", At(START + 6 * HOUR).describe())
+    stored_runs.run(site.store, "launch", "failed")
+    if before:
+        site.cli(before)
+    (tmp_path / "backup.jsonl").write_text(export(site.store))
+    site.lose_store()
+    for command in after:
+        site.cli(command)
+    assert bool(site.repair().get("launch")) == repaired
+
+
 def test_older_export_does_not_replace_a_newer_job(site):
     site.records.put("later", At(START + 10 * HOUR))
     site.records.put("newer", At(START + 10 * HOUR))
