@@ -118,7 +118,7 @@ def advise_on_tries(handler: str | None = None, *, has_paused_jobs: bool = False
     if not commands_reach_store():
         start = "scheduler.waiting_tries().run_now() in this process"
     if has_paused_jobs:
-        return f"Paused jobs get no try until their pause ends. After you fix the cause, {start} makes the tries due."
+        return f"Paused jobs get no try until their pause ends. Fix the cause and end the pause, and then use {start}."
     return f"The tries continue by themselves. Once you have fixed the cause, {start} starts them at once."
 
 
