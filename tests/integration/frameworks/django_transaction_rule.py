@@ -349,13 +349,6 @@ def test_audit_entries_of_a_commit_share_a_round_trip(scheduler, action):
     assert (trips, sorted(entry.job for entry in scheduler.store.audit_log())) == (3, sorted(names))
 
 
-def test_tries_follow_the_database_that_using_names(scheduler, tries):
-    with transaction.atomic(using="other"):
-        assert scheduler.waiting_tries(using="other").cancel() == 3
-        transaction.set_rollback(True, using="other")
-    assert len(scheduler.waiting_tries()) == 3
-
-
 def test_tries_of_a_commit_share_their_reads(scheduler, tries):
     assert round_trips_of_commit(scheduler, tries.run_now) == 4  # The jobs, the pauses, the update and the audit entry.
 

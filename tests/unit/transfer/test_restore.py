@@ -19,6 +19,7 @@ from leaselib._runtime.housekeeping.overdue import find_overdue
 from leaselib._transfer.importing import Importer
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
+from leaselib.testing import Simulation
 from tests.support import stored_runs
 from tests.support.dashboard import fetch
 from tests.support.dashboards import dashboard
@@ -355,16 +356,22 @@ def test_file_of_an_earlier_rewind_is_refused_once_the_store_has_been_used(site,
     ids=["imported", "dismissed", "in doubt", "dropped", "released"],
 )
 def test_failed_one_off_in_code_is_repaired_only_if_it_is_wanted(site, tmp_path, before, after, repaired):
-    site.records.set_time(6)
-    site.records.register("launch", At(START + 6 * HOUR).describe())
-    stored_runs.run(site.store, "launch", "failed")
-    if before:
-        site.cli(before)
-    (tmp_path / "backup.jsonl").write_text(export(site.store))
-    site.lose_store()
-    for command in after:
-        site.cli(command)
-    assert bool(site.repair().get("launch")) == repaired
+    launch = At(START + HOUR)
+    with Simulation(old := Scheduler("memory://"), at=START, raise_errors=False) as simulation:
+        old.add(lambda: 1 / 0, launch, name="launch")
+        simulation.advance(hours=2)
+        site.store = simulation.store
+        if before:
+            site.cli(before)
+        (tmp_path / "backup.jsonl").write_text(export(site.store))
+    with Simulation(new := Scheduler("memory://"), at=START + 5 * HOUR) as simulation:
+        site.store = simulation.store
+        site.cli(after[0])
+        new.add(lambda: None, launch, name="launch")
+        simulation.advance(minutes=1)  # The job is registered.
+        for command in after[1:]:
+            site.cli(command)
+        assert bool(site.repair().get("launch")) == repaired
 
 
 def test_older_export_does_not_replace_a_newer_job(site):
