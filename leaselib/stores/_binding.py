@@ -29,7 +29,7 @@ class Binding(BoundStore):
         self.client = store._client
         self.timeout = timeout
         self.connection = connection
-        self.can_fill_up = store._can_fill_up
+        self.has_one_writer = store._has_one_writer
         self.max_connections = store.max_connections
         self.sharded = store.sharded
         self.wait_replicas = store.wait_replicas
@@ -46,9 +46,6 @@ class Binding(BoundStore):
 
     def on(self, connection: Any) -> Binding:
         return self if connection is self.connection else Binding(self._store, self.timeout, connection)
-
-    def outside_transaction(self) -> Binding:
-        return self if self._store._has_one_writer else self.on(None)
 
     def send_batch(self, requests: Sequence[Request[T]]) -> Sequence[T | StoreError]:
         if self.connection is None:
@@ -107,6 +104,10 @@ class Binding(BoundStore):
 
     def check_at_start(self) -> Iterator[Finding]:
         return self._store._check_at_start(self.timeout)
+
+    @property
+    def can_fill_up(self) -> bool:
+        return self._store._can_fill_up
 
     def read_usage(self) -> Usage | None:
         return self._store._read_usage(self.timeout)
