@@ -61,7 +61,7 @@ def test_alert_about_a_lock_says_to_end_the_transaction():
     [
         (10, True, "remains for 'mail:0', "),
         (11, True, "remains for at least 11 jobs, including 'mail:1', "),
-        (50, False, "has happened to at least 49 jobs, including 'mail:39', "),
+        (50, False, "also concerns at least 49 jobs, including 'mail:39', "),
     ],
 )
 def test_alert_counts_the_jobs_that_it_cannot_list(count, is_delayed, phrase):
