@@ -6,7 +6,7 @@ from django.utils import timezone
 
 class Reminder(models.Model):
     id = models.UUIDField(primary_key=True, default=uuid4)
-    owner = models.CharField(max_length=64, db_index=True)
+    owner = models.CharField(max_length=64, db_index=True, null=True)  # Old code sets none during a deploy.
     text = models.TextField()
     sent_on = models.DateField(null=True)
 

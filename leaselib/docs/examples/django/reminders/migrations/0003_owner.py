@@ -7,7 +7,6 @@ class Migration(migrations.Migration):
         migrations.AddField(
             model_name="reminder",
             name="owner",
-            field=models.CharField(db_index=True, default="", max_length=64),
-            preserve_default=False,
+            field=models.CharField(db_index=True, max_length=64, null=True),
         ),
     )
