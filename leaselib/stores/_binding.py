@@ -81,6 +81,10 @@ class Binding(BoundStore):
     def creation_ms(self) -> int | None:
         return self._store._creation_ms()
 
+    def write_check(self, job: str) -> list[Request[Any]]:
+        # The caller's own transaction may hold the only write lock.
+        return [] if self.has_one_writer else [self._store._write_check(job)]
+
     def location(self) -> object:
         return self._store._location()
 
