@@ -321,6 +321,8 @@ def test_export_during_an_unfinished_restore_spares_its_file(site, tmp_path):
         site.cli("restore current.jsonl --rewound --yes", code=1)
     assert "has not finished" in " ".join(site.cli("export --output current.jsonl", code=1).split())
     assert (tmp_path / "current.jsonl").read_text() == current
+    assert "has not finished" in " ".join(site.cli("export --output new.jsonl").split())
+    assert (tmp_path / "new.jsonl").is_file()
 
 
 def test_export_keeps_a_file_whose_last_change_moved_an_older_job(site, tmp_path):
