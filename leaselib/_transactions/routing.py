@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from leaselib._hosts import flask_sessions
 from leaselib._hosts.commit_callbacks import Transaction
 from leaselib._hosts.django import transactions
 from leaselib._operations.storage import BoundStore
@@ -35,7 +36,8 @@ class Route:
         if connection is not None and using is not None:
             raise ConfigurationError("connection and using both name the job's transaction. Remove one of them.")
         self.connection = connection
-        self.is_direct = not journal.is_in_transaction()
+        self._open_atomics = transactions.atomic_connections()
+        self.is_direct = not (self._open_atomics or journal.is_committing() or flask_sessions.current())
         self._store = store
         self._using = None if using is None else transactions.check_alias(using)
         self._followed: Transaction | None = None
@@ -47,7 +49,7 @@ class Route:
         if self.connection is not None:
             self.atomic = transactions.atomic_connection(transactions.alias_of(self.connection))
         else:
-            self.atomic = hosts.followed_connection(self._store.client, self._using)
+            self.atomic = hosts.followed_connection(self._open_atomics, self._store.client, self._using)
             self._may_need_using = self._using is None
         if self.atomic is None:
             if self.connection is None and self._using is None:
@@ -63,7 +65,7 @@ class Route:
         """Return the transaction for whose commit this call waits, if any. Warn of others that it does not wait for."""
         if self._may_need_using:
             self._may_need_using = False
-            hosts.warn_about_other_databases(self.atomic)
+            hosts.warn_about_other_databases(self._open_atomics, self.atomic)
         return self._followed
 
     @property
