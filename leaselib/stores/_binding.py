@@ -1,4 +1,4 @@
-"""The one way in which other packages reach the private methods that each kind of store implements."""
+"""Bind a store to one call, and pass its requests to the private methods that each kind of store implements."""
 
 from __future__ import annotations
 
@@ -81,9 +81,8 @@ class Binding(BoundStore):
     def creation_ms(self) -> int | None:
         return self._store._creation_ms()
 
-    def write_check(self, job: str) -> list[Request[Any]]:
-        # The caller's own transaction may hold the only write lock.
-        return [] if self.has_one_writer else [self._store._write_check(job)]
+    def write_check(self, job: str) -> Request[Any]:
+        return self._store._write_check(job)
 
     def location(self) -> object:
         return self._store._location()
@@ -91,8 +90,8 @@ class Binding(BoundStore):
     def can_join_transaction_of(self, django_connection: Any) -> bool:
         return self._store._can_join_transaction_of(django_connection)
 
-    def shares_file_with(self, django_connection: Any) -> bool:
-        return self._store._shares_file_with(django_connection)
+    def is_in_file(self, path: str | None) -> bool:
+        return self._store._is_in_file(path)
 
     def wait_for_instances(self, seconds: float) -> None:
         self._store._wait_for_instances(seconds)
