@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, Scheduler
+from leaselib import At, Every, Scheduler
 from leaselib._operations.selection import Selection
 from leaselib.testing import Simulation
 from tests.support.repairs import queue_missing
@@ -55,13 +55,17 @@ class Launch:
 
 
 @pytest.mark.parametrize("state", ["failed", "lost", "queued"])
-@pytest.mark.parametrize("then", ["runs", "is repaired early", "is reset", "is lost again", "is lost and moved again"])
+@pytest.mark.parametrize(
+    "then", ["runs", "is repaired early", "is reset", "recurs and is reset", "is lost again", "is lost and moved again"]
+)
 def test_work_is_done_once(state, then):
     launch = Launch(state)
     with launch.simulation:
         launch.miss()
         launch.move()
-        if then == "is reset":
+        if then == "recurs and is reset":
+            launch.scheduler.reschedule("launch", Every(days=1))
+        if then.endswith("is reset"):
             launch.scheduler.reschedule("launch", None)
         elif then.startswith("is lost"):
             launch.be_down()
