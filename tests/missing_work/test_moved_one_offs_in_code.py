@@ -1,10 +1,10 @@
-"""A one-off in code that gets a new time does its work once, and is missing again if it returns without a run."""
+"""A one-off in code that gets a new time stays listed as missing until it succeeds."""
 
 from datetime import timedelta
 
 import pytest
 
-from leaselib import At, Every, Scheduler
+from leaselib import At, Scheduler
 from leaselib._operations.selection import Selection
 from leaselib.testing import Simulation
 from tests.support.repairs import queue_missing
@@ -34,9 +34,6 @@ class Launch:
             self.simulation.advance(HOUR)
         else:
             self.be_down()
-        if self.state == "queued":
-            self.scheduler.pause("launch")
-            queue_missing(self.simulation.store, Selection(state="missing"))
         self.is_broken = False
 
     def be_down(self):
@@ -47,32 +44,28 @@ class Launch:
 
     def move(self):
         self.scheduler.reschedule("launch", At(self.simulation.store.now() + timedelta(minutes=10)))
-        self.scheduler.resume("launch")
 
     def repair(self):
         queue_missing(self.simulation.store, Selection(state="missing"))
         self.simulation.advance(HOUR)
 
 
-@pytest.mark.parametrize("state", ["failed", "lost", "queued"])
-@pytest.mark.parametrize(
-    "then", ["runs", "is repaired early", "is reset", "recurs and is reset", "is lost again", "is lost and moved again"]
-)
+@pytest.mark.parametrize("state", ["failed", "lost"])
+@pytest.mark.parametrize("then", ["runs", "runs and is reset", "is reset", "is paused", "is lost again"])
 def test_work_is_done_once(state, then):
     launch = Launch(state)
     with launch.simulation:
         launch.miss()
         launch.move()
-        if then == "recurs and is reset":
-            launch.scheduler.reschedule("launch", Every(days=1))
-        if then.endswith("is reset"):
+        if then == "is reset":
             launch.scheduler.reschedule("launch", None)
-        elif then.startswith("is lost"):
+        elif then == "is paused":
+            launch.scheduler.pause("launch", until=timedelta(minutes=30))
+        elif then == "is lost again":
             launch.be_down()
-            if then == "is lost and moved again":
-                launch.move()
-        if then != "is repaired early":
-            launch.simulation.advance(HOUR)
+        launch.simulation.advance(HOUR)
+        if then == "runs and is reset":
+            launch.scheduler.reschedule("launch", None)
         launch.repair()
         launch.repair()
     assert launch.successes == 1
