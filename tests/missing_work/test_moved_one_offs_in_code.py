@@ -69,3 +69,15 @@ def test_work_is_done_once(state, then):
         launch.repair()
         launch.repair()
     assert launch.successes == 1
+
+
+@pytest.mark.parametrize("state", ["failed", "lost"])
+def test_cancel_withdraws_both_times(state):
+    launch = Launch(state)
+    with launch.simulation:
+        launch.miss()
+        launch.move()
+        launch.scheduler.cancel("launch")
+        launch.repair()
+        launch.repair()
+    assert launch.successes == 0
