@@ -15,7 +15,8 @@ The exemptions are:
 - While running instances disagree, one with another schedule may pass the slots that only the newest schedule has,
   or supersede them with a manual run.
   If no instance with the newest one is running, a claim may pass them too, but they must be accounted for by the end.
-- The ranges that a warning names as dropped from a full list, and the failed slots that the warning of a purge names.
+- The ranges that a warning names as dropped from a full list.
+- The failed slots that a warning names at a purge, or when a recurring job becomes a one-off.
 """
 
 from itertools import pairwise
@@ -146,6 +147,9 @@ class _Ledger:
         if not before.schedule[0] and after.schedule != before.schedule:  # A one-off has got a new time.
             return True
         was_named = self._day.was_dropped(self._job, slot_ms, after.at_ms + RECORDING_MS)
+        has_become_one_off = before.schedule[0] and not after.schedule[0]
+        if has_become_one_off and _has_failed(slot_ms, before) and was_named:
+            return True
         for call in self._day.entries("client", self._job):
             if call.name == after.sender and call.method == "dismiss" and call.slot_ms in (None, slot_ms):
                 return True

@@ -1,4 +1,4 @@
-"""The ledger lets a rerun take the place of a slot only if the rerun's instance has a schedule without that slot."""
+"""The ledger's exemptions apply only if all their conditions hold."""
 
 import pytest
 
@@ -57,3 +57,21 @@ def test_slot_that_a_rerun_supersedes(wins, skip_reason, is_excused):
     )
     codes = [str(violation).partition(":")[0] for violation in check_ledger(day, "job")]
     assert codes == ([] if is_excused else ["S42"])
+
+
+@pytest.mark.parametrize(
+    ("reason", "new_interval_ms", "is_named", "is_excused"),
+    [
+        pytest.param("failed", 0, True, True, id="all conditions"),
+        pytest.param("failed", 0, False, False, id="no warning"),
+        pytest.param("missed", 0, True, False, id="lost slot"),
+        pytest.param("failed", 2 * INTERVAL_MS, True, False, id="still recurring"),
+    ],
+)
+def test_slot_that_leaves_the_list_at_a_new_schedule(reason, new_interval_ms, is_named, is_excused):
+    listed = record(SLOT_MS + 100, due_ms=2 * SLOT_MS, skipped=None) | {"lost": [[SLOT_MS, SLOT_MS, reason, None]]}
+    changed = record(SLOT_MS + 200, due_ms=2 * SLOT_MS, skipped=None) | {"schedule": [new_interval_ms, 2 * SLOT_MS]}
+    warning = {"kind": "dropped", "at_ms": SLOT_MS + 300, "job": "job", "first_ms": SLOT_MS, "last_ms": SLOT_MS}
+    day = Day([listed, changed, *[warning] * is_named, {"kind": "end", "at_ms": SLOT_MS + 1_000}])
+    codes = {str(violation).partition(":")[0] for violation in check_ledger(day, "job")}
+    assert ("S43" not in codes) == is_excused
