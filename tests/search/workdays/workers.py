@@ -74,7 +74,10 @@ def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
             passed.append(call)
         elif _may_be_short_turn(instance, call):
             continue
-        elif call.source == source or _had_no_better_right(instance, call, source):
+        elif call.source == source:
+            # The source has had its turn, so the other sources have not kept it waiting. Only its own order is wrong.
+            passed = [*(one for one in passed if one.source == source), call]
+        elif _had_no_better_right(instance, call, source):
             passed.append(call)
         if len(passed) >= MAX_TURNS_PASSED and passed[-1].at_ms - passed[0].at_ms >= PICKUP_MS:
             return f"{instance.name} passed it over {len(passed)} times from {passed[0].at_ms} to {passed[-1].at_ms}"
