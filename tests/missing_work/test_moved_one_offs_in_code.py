@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, Scheduler
+from leaselib import At, Every, Scheduler
 from leaselib._operations.selection import Selection
 from leaselib.testing import Simulation
 from tests.support.repairs import queue_missing
@@ -81,3 +81,30 @@ def test_cancel_withdraws_both_times(state):
         launch.repair()
         launch.repair()
     assert launch.successes == 0
+
+
+@pytest.mark.parametrize(("is_recurring_in_code", "is_cancelled"), [(False, False), (True, False), (True, True)])
+def test_queued_reruns_from_when_the_job_recurred_still_run(is_recurring_in_code, is_cancelled):
+    scheduler, failed, succeeded = Scheduler("memory://"), set(), set()
+    is_broken = False
+
+    def report(ctx):
+        (failed if is_broken else succeeded).add(ctx.slot)
+        if is_broken:
+            raise OSError
+
+    recurring = Every(minutes=20)
+    scheduler.add(report, recurring if is_recurring_in_code else At("2026-01-01 00:01Z"), name="report")
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        simulation.advance(HOUR / 2)
+        scheduler.reschedule("report", recurring)
+        is_broken = True
+        simulation.advance(HOUR)
+        is_broken = False
+        queue_missing(simulation.store, Selection(state="missing"))
+        scheduler.reschedule("report", At(simulation.store.now() + HOUR))
+        if is_cancelled:
+            scheduler.cancel("report")
+        simulation.advance(2 * HOUR)
+    assert len(failed) == 3
+    assert failed <= succeeded

@@ -61,7 +61,10 @@ def idle_worker(instance, source, since_ms, until_ms, min_idle_ms=PICKUP_MS):
 
 
 def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
-    """Look for consecutive starts of younger slots of the same source, or of sources that had at least as many runs."""
+    """Look for consecutive starts of younger slots of the same source, or of sources that had at least as many runs.
+
+    A turn of the source itself ends the count of the other sources' starts.
+    """
     passed = []
     wasted_ms = [at_ms for at_ms, one in instance.wasted_turns if one == source]
     wasted_ms += [one.at_ms for one in instance.refused_claims if one.source == source and one.slot_ms <= slot_ms]
@@ -75,7 +78,6 @@ def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
         elif _may_be_short_turn(instance, call):
             continue
         elif call.source == source:
-            # The source has had its turn, so the other sources have not kept it waiting. Only its own order is wrong.
             passed = [*(one for one in passed if one.source == source), call]
         elif _had_no_better_right(instance, call, source):
             passed.append(call)
