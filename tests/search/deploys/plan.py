@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, field
 from random import Random
 
-from leaselib import At, Every, __version__
+from leaselib import At, Every
 from leaselib._util.clock import from_ms
 from tests.support.harness import START_MS
 
@@ -39,9 +39,9 @@ class Job:
         return self.options[release].get("max_late", 60) * 1000
 
     def jitter_ms(self, release):
-        """Return the longest jitter, as the manual states it. Before 2.0, it did not apply in full to a one-off."""
+        """Return the longest jitter, as the manual states it."""
         options = self.options[release]
-        if self.gap_ms is None and "jitter" in options and not __version__.startswith(("0.", "1.")):
+        if self.gap_ms is None and "jitter" in options:
             return min(options["jitter"] * 1000, self.max_late_ms(release) // 2)
         return self.capped_jitter_ms(release)
 
