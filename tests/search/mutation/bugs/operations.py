@@ -1,7 +1,7 @@
 """Deliberate bugs in operator actions, monitoring and housekeeping."""
 
+from leaselib._leases.requests import ListRuns
 from leaselib._operations.stored_jobs import put_planning
-from leaselib._util.clock import to_ms
 from tests.search.mutation.detectors import FailingTest, Workday
 from tests.search.mutation.table import edit, wrapper
 
@@ -22,7 +22,7 @@ def delayed_copy_of_a_put_applies_again(original, *args):
 @wrapper("_operations.manual_runs.requesting:Requester._await_slot_ms", Workday("S35", first=29))
 def caller_is_given_another_run(original, admin, job, *args):
     slot_ms = original(admin, job, *args)
-    return slot_ms and min(to_ms(run.slot) for run in admin._store.runs(job, 2))
+    return slot_ms and min(run.slot_ms for run in admin._store.send_request(ListRuns(job, 2)))
 
 
 @wrapper("_runtime.housekeeping.overdue:_is_about_to_catch_up", Workday("L19"))
