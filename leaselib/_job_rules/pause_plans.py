@@ -74,7 +74,8 @@ def plan_own_resume(facts: JobFacts, ended: Pause, bulk: Pause | None) -> Change
     """
     if facts.own_pause(ended.since_ms) is None:
         return None
-    return Change(pause_changes(ended) if bulk is None else bulk_pause_changes(bulk, None), facts.expected("paused"))
+    changes = pause_changes(ended) if bulk is None else bulk_pause_changes(bulk, None)
+    return Change(changes, facts.expected("paused", "bulk_pause"))
 
 
 def plan_bulk_resume(facts: JobFacts, ended: Pause) -> Change | None:
