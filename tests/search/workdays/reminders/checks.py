@@ -1,5 +1,6 @@
 """Check the tries of each reminder, from its handler's calls and its runs. Each time that it is given has its own."""
 
+import math
 from itertools import pairwise
 
 from tests.search.workdays.reminders.plan import DELAY_MS, TRIES
@@ -34,6 +35,7 @@ class Reminder:
         self.failure_alerts = [alert for alert in day.entries("alert") if " failed" in alert.subject]
         self.cancellations = day.entries("cancel", job)
         self.dismissals = day.entries("dismissal", job)
+        self.saves = day.entries("save", job)
 
     def excess(self):
         """Describe each run or alert that should not have happened."""
@@ -50,8 +52,13 @@ class Reminder:
         # A client repeats a put whose response was lost, which undoes another client's edit in between.
         later_edits = [edit for edit in self.ended_by if edit.at_ms >= self.put_ms]
         for call in (*later_edits, *(one for one in self.cancellations + self.dismissals if one.result)):
-            if any(self._start_ms(run) > call.at_ms for run in self.tries):
+            if any(call.at_ms < self._start_ms(run) < self._created_anew_ms(call) for run in self.tries):
                 yield f"was tried after the {call.kind} at {call.at_ms}"
+
+    def _created_anew_ms(self, call):
+        """Return when a client next deleted the job in order to put it again, which ends a cancellation."""
+        deletions = [save for save in self.saves if not hasattr(save, "time_ms") and save.at_ms > call.at_ms]
+        return deletions[0].at_ms if deletions and call.kind == "cancel" else math.inf
 
     def shortfalls(self):
         """Describe what is missing, unless a client may have ended the tries."""

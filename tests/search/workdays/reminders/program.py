@@ -49,6 +49,7 @@ class Site:
         self._calls = Counter()
         self._saved = set()
         self._saving = set()
+        self._cancelled = set()
         self._clients = Clients(world)
         for _ in range(world.plan.programs[0].hosts):
             self._start()
@@ -94,13 +95,21 @@ class Site:
 
     def _call(self, kind, job, function, **fields):
         """Repeat a client's call until the store responds, and then log its result."""
-        from leaselib import StoreError
+        from leaselib import StoreError, UnknownJobError
 
+        if kind == "cancel":
+            self._cancelled.add(job)
         with contextlib.closing(self._world.connect(f"view-{next(self._numbers)}", INSTANCE_LATENCY_S)) as store:
             while True:
-                with contextlib.suppress(StoreError):
+                try:
                     return self._world.log(kind, job=job, result=function(store), **fields)
-                sleep_ms(1_000)
+                except UnknownJobError:
+                    # Cancelling can delete a one-off, and another client may be between its deletion and its put.
+                    if job not in self._cancelled | self._saved:
+                        raise
+                    return self._world.log(kind, job=job, result=0, **fields)
+                except StoreError:
+                    sleep_ms(1_000)
 
     def remind(self, action):
         self._failures_left[action.job] = action.count
