@@ -26,8 +26,11 @@ from leaselib.schedules import At
 WITHDRAWN = CANCELLED_PREFIX + "the deletion of its job"
 """The error of a withdrawn run."""
 
-calling_run: ContextVar[RunRecord | None] = ContextVar("leaselib_calling_run", default=None)
-"""The run whose handler is executing in this context."""
+calling_run: ContextVar[tuple[str, int] | None] = ContextVar("leaselib_calling_run", default=None)
+"""The job and slot whose handler is executing in this context.
+
+The run's record would show the job's arguments to error reporters, which list a context's variables on Python 3.14.
+"""
 
 
 def mark_deletion(state: JobState) -> MetadataChanges:
@@ -45,8 +48,8 @@ def _slot_to_mark_ms(state: JobState) -> int | None:
     """Return the slot of a one-off's unfinished run, unless the caller is that run's handler."""
     if not state.unfinished:
         return None
-    run, caller = state.unfinished[-1], calling_run.get()
-    is_own_handler = caller is not None and (caller.job, caller.slot_ms) == (run.job, run.slot_ms)
+    run = state.unfinished[-1]
+    is_own_handler = calling_run.get() == (run.job, run.slot_ms)
     return run.slot_ms if isinstance(schedule_of_run(run), At) and not is_own_handler else None
 
 

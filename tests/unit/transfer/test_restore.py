@@ -698,7 +698,7 @@ def test_export_keeps_the_previous_file_only_after_a_rewind(site, tmp_path, is_r
 
 @pytest.mark.parametrize("arguments", ["current.jsonl", "--rewound"])
 def test_run_whose_handler_has_deleted_its_job_is_named(site, tmp_path, arguments):
-    token = calling_run.set(stored_runs.state_of(site.store, "cut-off").unfinished[0])
+    token = calling_run.set(("cut-off", stored_runs.state_of(site.store, "cut-off").unfinished[0].slot_ms))
     site.store.delete_job("cut-off")
     calling_run.reset(token)
     (tmp_path / "current.jsonl").write_text(export(site.store))

@@ -430,7 +430,7 @@ def test_force_creates_a_deleted_job_again(old, new):
 
 def test_unfinished_run_of_a_deleted_job_moves(old, new):
     slot_ms = end_attempts(old, "job", ["hand-over"])
-    token = calling_run.set(state_of(old, "job").unfinished[0])  # Any other caller would withdraw the run.
+    token = calling_run.set(("job", slot_ms))  # Any other caller would withdraw the run.
     old.delete_job("job")
     calling_run.reset(token)
     load(new, export(old))
