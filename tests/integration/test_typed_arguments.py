@@ -8,8 +8,10 @@ import pytest
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoredJob
 from leaselib._job_rules.registry import definition_of_run
+from leaselib._util.clock import to_ms
 from tests.support.dashboard import fetch
 from tests.support.dashboards import dashboard
+from tests.support.store_registry import ManualClock
 from tests.support.stored_runs import run, state_of
 from tests.support.transfer import export, load
 from tests.support.typed_arguments import AS_JSON, TYPED
@@ -61,12 +63,13 @@ def test_takeover_later_try_rerun_and_early_start_get_the_types(store, clock):
 
 
 def test_export_and_import_keep_the_types_of_a_job_and_of_its_unfinished_run(store):
-    source = MemoryStore()
+    clock = ManualClock(to_ms(store.now()))  # An import refuses runs from the future.
+    source = MemoryStore(clock=clock)
     source.put_job("bill", "bill", At(source.now()), kwargs=TYPED)
     run(source, "bill", "released")
     edited = {**TYPED, "user": DAY}
     source.put_job("bill", "bill", Every(days=2), kwargs=edited)
-    copy = MemoryStore()
+    copy = MemoryStore(clock=clock)
     load(store, export(source))
     load(copy, export(store))
     assert repr(copy.get_job("bill").kwargs) == repr(edited)
