@@ -15,7 +15,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from functools import partial
 
@@ -31,7 +31,7 @@ JOBS = 500
 HANDLERS = 100
 TESTS = 5
 COMMANDS = {"failures": [], "rerun --tries": ["--yes"], "cancel --tries": ["--yes"]}
-TYPED = (uuid.uuid4(), datetime.now(timezone.utc), Decimal("9.99"))
+TYPED = (uuid.uuid4(), datetime.now(UTC), Decimal("9.99"))
 
 
 def time_ms(work: Callable[[], object], repeats: int = 1) -> float:
@@ -70,7 +70,7 @@ def fail_first_tries(url: str, jobs: int) -> None:
     def send(user: int) -> None:
         raise ConnectionRefusedError("The mail server is down")
 
-    now = At(datetime.now(timezone.utc))
+    now = At(datetime.now(UTC))
     scheduler.put_jobs(StoredJob(f"send:{user}", "send", now, {"user": user}) for user in range(jobs))
     with scheduler:
         for _ in range(jobs):

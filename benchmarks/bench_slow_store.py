@@ -24,7 +24,7 @@ import sys
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from itertools import product
 from multiprocessing.synchronize import Event
 
@@ -61,7 +61,7 @@ def run_doomed_instance(url: str, is_running: Event) -> None:
         is_running.set()
         time.sleep(3 * PHASE_S)
 
-    scheduler.put_job("remind:1", "remind", At(datetime.now(timezone.utc)))
+    scheduler.put_job("remind:1", "remind", At(datetime.now(UTC)))
     scheduler.run_forever()
 
 
@@ -141,7 +141,7 @@ def trial(label: str, server_url: str, reply_s: float) -> list[str]:
             proxy.requests.delay = proxy.answers.delay = reply_s / 2
             site.is_slow, slow_s = True, time.monotonic()
             doomed.kill()
-            direct.put_job("export:1", "export", At(datetime.now(timezone.utc)))
+            direct.put_job("export:1", "export", At(datetime.now(UTC)))
             time.sleep(PHASE_S)
             proxy.refuse()
             time.sleep(REFUSAL_S)

@@ -27,7 +27,7 @@ RELATIVE_IMAGE = re.compile(r"!\[[^\]]*\]\((?!https?://)[^)]*\)")
 RELATIVE_LINK = re.compile(r"\[([^\]]*)\]\((?!https?://)[^)]*\)")
 DOCUMENTATION = """## Documentation
 
-leaselib needs Python 3.10 or newer. Once it is installed, `leaselib demo` shows three processes that share a job, of
+leaselib needs Python 3.15 or newer. Once it is installed, `leaselib demo` shows three processes that share a job, of
 which one is killed. The source distribution holds the manual in `leaselib/docs`, and the measurements in `benchmarks`.
 """
 

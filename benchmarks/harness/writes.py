@@ -11,13 +11,13 @@ import statistics
 import sys
 import time
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
 
 from harness.libraries import huey_app, procrastinate_app
 
-LATER = datetime(2100, 1, 1, tzinfo=timezone.utc)
+LATER = datetime(2100, 1, 1, tzinfo=UTC)
 Write = Callable[[int], object]
 """Stores this many new jobs."""
 

@@ -107,7 +107,7 @@ def _unless_aborted(wants_retry: _RetryStrategy) -> _RetryStrategy:
 class _CheckedRetrying(tenacity.Retrying):
     """Ends a loop whose body reports no outcome, which tenacity would repeat forever."""
 
-    def __iter__(self) -> Generator[tenacity.AttemptManager, None, None]:
+    def __iter__(self) -> Generator[tenacity.AttemptManager]:
         for attempt in super().__iter__():
             yield attempt
             if attempt.retry_state.outcome is None:

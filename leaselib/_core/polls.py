@@ -6,16 +6,12 @@ shard that is working. That can change between rounds, which is why `_core` look
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from leaselib._core.io.recurring import RecurringRequest
 from leaselib._core.shared_state import CoreState, InstanceState
 from leaselib.errors import StoreError
 
-T = TypeVar("T")
 
-
-class InstancePoll(RecurringRequest[T]):
+class InstancePoll[T](RecurringRequest[T]):
     """A request to the entry table or the indexes. It is not retried, because the next round replaces it."""
 
     uses_entry_table = True

@@ -106,7 +106,7 @@ def _in_zone(value: datetime, zone_name: str) -> datetime:
     """Replace a datetime's offset with a zone, unless this machine lacks the zone, or has other rules for it."""
     try:
         zone = ZoneInfo(zone_name)
-    except (LookupError, OSError, ValueError):
+    except LookupError, OSError, ValueError:
         return value
     for fold in (0, 1):  # The offset tells the two passes of a repeated hour apart.
         local = value.replace(tzinfo=zone, fold=fold)

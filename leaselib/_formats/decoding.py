@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
-
-T = TypeVar("T")
-Row = TypeVar("Row")
 
 DECODE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError)
 """The exceptions that decoding a malformed stored value can raise."""
 
 
-def skip_invalid(decode: Callable[[Row], T], rows: Iterable[Row]) -> Iterator[T]:
+def skip_invalid[Row, T](decode: Callable[[Row], T], rows: Iterable[Row]) -> Iterator[T]:
     """Decode each row and omit the malformed ones, so that one bad row does not hide the others."""
     for row in rows:
         try:
@@ -23,13 +19,13 @@ def skip_invalid(decode: Callable[[Row], T], rows: Iterable[Row]) -> Iterator[T]
         yield value
 
 
-def required(value: object, expected: type[T]) -> T:
+def required[T](value: object, expected: type[T]) -> T:
     if not isinstance(value, expected):
         raise TypeError(f"expected {expected.__name__}, got {type(value).__name__}")
     return value
 
 
-def optional(value: object, expected: type[T]) -> T | None:
+def optional[T](value: object, expected: type[T]) -> T | None:
     return None if value is None else required(value, expected)
 
 

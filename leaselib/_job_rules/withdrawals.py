@@ -29,7 +29,7 @@ WITHDRAWN = CANCELLED_PREFIX + "the deletion of its job"
 calling_run: ContextVar[tuple[str, int] | None] = ContextVar("leaselib_calling_run", default=None)
 """The job and slot whose handler is executing in this context.
 
-The run's record would show the job's arguments to error reporters, which list a context's variables on Python 3.14.
+The run's record would show the job's arguments to error reporters, which list a context's variables.
 """
 
 

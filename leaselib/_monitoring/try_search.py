@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection
+from itertools import batched
 from typing import NamedTuple
 
 from leaselib._job_rules.later_tries import MAX_DOUBLED_DELAY_MS, is_between_tries, waiting_try
@@ -22,7 +23,6 @@ from leaselib._monitoring.failing_handlers import reported_tries
 from leaselib._monitoring.listing import JobListing
 from leaselib._operations.repair.plan import without_traceback
 from leaselib._operations.storage import NAMES_PER_PAGE, walk_index
-from leaselib._util.batching import batched
 from leaselib._util.validation import check_name
 
 SCREEN_LIMIT = 30_000

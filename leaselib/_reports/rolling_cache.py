@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 READS_PER_REFRESH = 30
 
 
 @dataclass(frozen=True)
-class _Entry(Generic[T]):
+class _Entry[T]:
     fingerprint: object
     value: T
 
 
-class RollingCache(Generic[T]):
+class RollingCache[T]:
     """What was last read of each job. Threads can share it, because a refresh replaces the entries whole."""
 
     def __init__(self) -> None:

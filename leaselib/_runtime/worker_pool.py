@@ -16,12 +16,9 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-Task = TypeVar("Task")
 
 
-class WorkerPool(Generic[Task]):
+class WorkerPool[Task]:
     """Runs each task as soon as it is submitted. The caller limits how many are outstanding.
 
     All methods and callbacks are called with the condition's lock held.

@@ -261,7 +261,7 @@ def _parse_json(text: str) -> object:
             f"Invalid JSON at column {error.colno}: {error.msg}. Each line must be one complete JSON object; convert "
             "an indented file with `jq -c`."
         ) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ConfigurationError("The JSON is nested too deeply, or has a number that is too long.") from None
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import batched, chain
 
 from leaselib._formats.checkpoints import encode_result
 from leaselib._formats.decoding import DECODE_ERRORS
@@ -27,7 +27,6 @@ from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore, read_handler_pauses
 from leaselib._transfer.items import MAX_EXPIRED_ATTEMPTS, End, HandlerItem, Header, JobItem, Line, RunItem, StoredItem
-from leaselib._util.batching import batched
 from leaselib._util.clock import to_ms
 from leaselib._wording.remedies import MALFORMED_DEFINITION_ADVICE
 from leaselib.errors import StoreError

@@ -5,13 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from leaselib._util.validation import check_name, duration_ms, suggest_name
 from leaselib.errors import ConfigurationError
 from leaselib.schedules._instants import INSTANT_PATTERN, read_instant
-
-T = TypeVar("T")
 
 MAX_COUNT = 2**53 - 1
 _EXPORTED_TIME = re.compile(INSTANT_PATTERN)
@@ -41,7 +39,7 @@ class Fields:
     def __contains__(self, key: str) -> bool:
         return key in self._values
 
-    def required(self, key: str, expected: type[T]) -> T:
+    def required[T](self, key: str, expected: type[T]) -> T:
         """Return a value of exactly this type."""
         value = self._get(key)
         if type(value) is not expected:
@@ -50,7 +48,7 @@ class Fields:
             )
         return value
 
-    def optional(self, key: str, expected: type[T], default: T) -> T:
+    def optional[T](self, key: str, expected: type[T], default: T) -> T:
         """Return a value of exactly this type, or the default."""
         return self.required(key, expected) if key in self else default
 
@@ -89,7 +87,7 @@ class Fields:
         text = self.required(key, str)
         try:
             # The general parser is much slower for the form that exports use.
-            instant = datetime.fromisoformat(f"{text[:-1]}+00:00") if _EXPORTED_TIME.fullmatch(text) else text
+            instant = datetime.fromisoformat(text) if _EXPORTED_TIME.fullmatch(text) else text
             return read_instant(key, instant, None).ms
         except ValueError:
             raise ConfigurationError(
@@ -104,7 +102,7 @@ class Fields:
         """Return an object."""
         return Fields(self._get(key), keys, self._prefix + key)
 
-    def each(
+    def each[T](
         self, key: str, keys: Collection[str], decode: Callable[[Fields], T], limit: int = MAX_COUNT
     ) -> tuple[T, ...]:
         """Decode the objects of an optional array."""

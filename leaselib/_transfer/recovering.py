@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import chain
+from itertools import batched, chain
 
 from leaselib._formats.entries import EntryKind
 from leaselib._job_rules import registry, withdrawals
@@ -35,7 +35,6 @@ from leaselib._transfer.importing import Importer, ImportResult
 from leaselib._transfer.items import HandlerItem, Item, JobItem, RunItem
 from leaselib._transfer.reading import CheckedExport
 from leaselib._transfer.restoring import ConflictError, completion_requests, has_settings, plan_restore
-from leaselib._util.batching import batched
 from leaselib.errors import LeaselibError, StoreError
 
 

@@ -3,20 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def batched(items: Iterable[T], size: int) -> Iterator[tuple[T, ...]]:
-    """Split items lazily into consecutive groups of at most `size`, as `itertools.batched` does from Python 3.12."""
-    iterator = iter(items)
-    while batch := tuple(islice(iterator, size)):
-        yield batch
-
-
-def batched_by_bytes(items: Iterable[T], size: int, max_bytes: int, bytes_of: Callable[[T], int]) -> Iterator[list[T]]:
+def batched_by_bytes[T](
+    items: Iterable[T], size: int, max_bytes: int, bytes_of: Callable[[T], int]
+) -> Iterator[list[T]]:
     """Split items lazily into groups of at most `size` items and `max_bytes`. A larger item is a group of its own."""
     batch: list[T] = []
     batch_bytes = 0

@@ -16,7 +16,7 @@ _detector = logging.getLogger("leaselib._unused")
 _loggers: list[logging.Logger] = []
 
 
-class LibraryLogger(logging.LoggerAdapter):  # type: ignore[type-arg]  # Not generic in Python 3.10.
+class LibraryLogger(logging.LoggerAdapter[logging.Logger]):
     """A logger that `disable_existing_loggers` does not silence."""
 
     def isEnabledFor(self, level: int) -> bool:  # noqa: N802

@@ -10,17 +10,15 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress
-from typing import ParamSpec
 
 from leaselib._util.logs import get_logger
 
-P = ParamSpec("P")
-Observation = Generator[None, BaseException | None, None]
+Observation = Generator[None, BaseException | None]
 
 _log = get_logger("leaselib.engine")
 
 
-def observer(function: Callable[P, Observation]) -> Callable[P, AbstractContextManager[None]]:
+def observer[**P](function: Callable[P, Observation]) -> Callable[P, AbstractContextManager[None]]:
     """Like `contextmanager`, but `yield` returns the block's exception or None. The exception always propagates."""
 
     @functools.wraps(function)

@@ -8,7 +8,7 @@ In this module, a *clock* is a time of day, and `typed` is text that has been no
 from __future__ import annotations
 
 import re
-from datetime import date, datetime, time, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from leaselib._util.formatting import short_repr
@@ -130,7 +130,7 @@ def _parse_relative(typed: str, now: datetime) -> datetime:
     duration = parse_duration(typed)
     if not timedelta() < duration <= timedelta(milliseconds=MAX_DURATION_MS):
         raise ParseError("A duration must be positive and at most 100 years.")
-    later = (now + duration).astimezone(timezone.utc)
+    later = (now + duration).astimezone(UTC)
     return later if duration.microseconds else later.replace(microsecond=0)
 
 
@@ -256,7 +256,7 @@ def _parse_zone(text: str) -> tzinfo | None:
     if it names the default zone.
     """
     if text.upper() in ("Z", "UTC", "GMT"):
-        return timezone.utc
+        return UTC
     if match := _OFFSET.fullmatch(text):
         offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
         if offset > _MAX_OFFSET:
@@ -268,10 +268,10 @@ def _parse_zone(text: str) -> tzinfo | None:
 def load_zone(name: str) -> tzinfo:
     """Return the zone with a name such as `Europe/Paris`, or raise ParseError."""
     if name == "UTC":  # This one needs no time zone data.
-        return timezone.utc
+        return UTC
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise ParseError(f"The time zone {name!r:.100} is unknown.") from None
 
 
@@ -282,7 +282,7 @@ def _choose_zone(text: str, default_zone: str) -> tzinfo | None:
 
 def _possible_instants(local: datetime, zone: tzinfo | None) -> set[datetime]:
     """Return a local time in UTC. There are two results if a clock change skips or repeats it."""
-    return {local.replace(tzinfo=zone, fold=fold).astimezone(timezone.utc) for fold in (0, 1)}
+    return {local.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1)}
 
 
 def _to_utc(local: datetime, zone_text: str, default_zone: str = "") -> datetime:

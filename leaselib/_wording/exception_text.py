@@ -113,7 +113,7 @@ def _example_of_each_type(causes: list[str]) -> list[str]:
 
 def _group_members(error: Any) -> list[BaseException]:
     with suppress(Exception):  # A subclass may override the attribute.
-        if any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__):  # Python 3.10 has a backport.
+        if isinstance(error, BaseExceptionGroup):
             return list(error.exceptions)
     return []
 

@@ -17,12 +17,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from leaselib._leases.views import Run
 from leaselib._util import clock
-
-T = TypeVar("T")
 
 MAX_CACHED_HISTORIES = 3000
 MAX_CACHED_JOB_PAGES = 10
@@ -39,13 +37,13 @@ class _CachedHistory(NamedTuple):
 
 
 @dataclass(frozen=True)
-class _CachedResult(Generic[T]):
+class _CachedResult[T]:
     value: T
     query_duration_ms: int
     expires_ms: int
 
 
-class TimedCache(Generic[T]):
+class TimedCache[T]:
     """A query whose result all viewers share for a limited time.
 
     With a `ttl_ms` of 0, a result is reused only if it is large or if the query is slow.
@@ -73,7 +71,7 @@ class TimedCache(Generic[T]):
         return value
 
 
-class FingerprintCache(Generic[T]):
+class FingerprintCache[T]:
     """Keeps one result for each of a few keys, until the key's fingerprint changes. A full cache is emptied."""
 
     def __init__(self) -> None:

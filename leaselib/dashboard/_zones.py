@@ -7,7 +7,7 @@ zone's name into a hidden field of each form that takes a time. The server's own
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import datetime, timezone, tzinfo
+from datetime import UTC, datetime, tzinfo
 
 from leaselib._util.parsing import ParseError
 from leaselib._util.timeparse import load_zone
@@ -50,5 +50,5 @@ def format_in_zone(instant: datetime, zone_name: str) -> str:
     try:
         zone = load_zone(zone_name)
     except ParseError:
-        zone = timezone.utc
+        zone = UTC
     return f"{instant.astimezone(zone):%Y-%m-%d %H:%M:%S %Z}"

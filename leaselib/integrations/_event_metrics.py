@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterable
-from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Histogram, Metric
 from prometheus_client.registry import Collector
@@ -16,8 +15,6 @@ from prometheus_client.registry import Collector
 from leaselib import Event, Scheduler
 from leaselib._process import role
 from leaselib._util import clock
-
-JobMetric = TypeVar("JobMetric", Counter, Histogram)
 
 BAD_ENDING_RETENTION_MS = 900_000
 """How long the series of a removed job are kept after a run has failed or was interrupted, so that alerts see it."""
@@ -97,7 +94,7 @@ class EventMetrics(Collector):
                 for metric, values in self._series.pop(label):
                     metric.remove(*values)
 
-    def _child(self, metric: JobMetric, label: str, *others: object) -> JobMetric:
+    def _child[JobMetric: (Counter, Histogram)](self, metric: JobMetric, label: str, *others: object) -> JobMetric:
         values = (label, *map(str, others))
         self._series.setdefault(label, set()).add((metric, values))
         return metric.labels(*values)

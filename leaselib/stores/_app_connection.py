@@ -6,14 +6,12 @@ An application passes its own connection, as in `put_job(connection=...)`, to ma
 from __future__ import annotations
 
 import inspect
-from typing import Any, TypeVar
+from typing import Any
 
 from leaselib.errors import ConfigurationError
 
-T = TypeVar("T")
 
-
-def unwrap(connection: Any, driver_type: type[T], driver_name: str) -> T:
+def unwrap[T](connection: Any, driver_type: type[T], driver_name: str) -> T:
     """Return the driver's connection, which Django wraps once and SQLAlchemy twice, or raise ConfigurationError."""
     _refuse_asynchronous(connection)
     if hasattr(connection, "ensure_connection"):

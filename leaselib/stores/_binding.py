@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from leaselib._formats.entries import Entry
 from leaselib._formats.presence import Instance
@@ -18,8 +18,6 @@ from leaselib.stores._validation import check_slot
 
 if TYPE_CHECKING:
     from leaselib.stores._base import Store
-
-T = TypeVar("T")
 
 
 class Binding(BoundStore):
@@ -47,12 +45,12 @@ class Binding(BoundStore):
     def on(self, connection: Any) -> Binding:
         return self if connection is self.connection else Binding(self._store, self.timeout, connection)
 
-    def send_batch(self, requests: Sequence[Request[T]]) -> Sequence[T | StoreError]:
+    def send_batch[T](self, requests: Sequence[Request[T]]) -> Sequence[T | StoreError]:
         if self.connection is None:
             return self._store.send_batch(requests, self.timeout)
         return self.send_requests(requests)
 
-    def send_requests(self, requests: Sequence[Request[T]]) -> list[T]:
+    def send_requests[T](self, requests: Sequence[Request[T]]) -> list[T]:
         if self.connection is None:
             return self._store.send_requests(requests, self.timeout)
         return self._store._send_batch_in_transaction(self.connection, requests)

@@ -8,7 +8,6 @@ import encodings.idna  # noqa: F401
 import os
 import threading
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from leaselib._util import clock, threads
 from leaselib.stores._connection import Deadline
@@ -16,10 +15,8 @@ from leaselib.stores._connection import Deadline
 MAX_RESULT_AGE_MS = 60_000
 """How long after a call's start a later caller may still use its result, if the call has already ended."""
 
-T = TypeVar("T")
 
-
-class BoundedCall(Generic[T]):
+class BoundedCall[T]:
     """Call a function in a background thread, and wait for it until a deadline.
 
     A call that times out keeps running, and the next caller waits for that same call. A slow function therefore
@@ -45,7 +42,7 @@ class BoundedCall(Generic[T]):
         return call
 
 
-class Call(Generic[T]):
+class Call[T]:
     """One call of the function. Once `done` is set, it has either an `error` or a `result`."""
 
     result: T

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 from leaselib.stores._bounded_call import BoundedCall
 from leaselib.stores._connection import Deadline
 
-T = TypeVar("T")
 
-
-class Resolver(Generic[T]):
+class Resolver[T]:
     """Looks up the addresses for each new connection. Threads share it without a lock: a race only repeats a lookup.
 
     While DNS is slow or silent, the last known addresses are used. Otherwise a run could lose its lease although the

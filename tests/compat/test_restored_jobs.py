@@ -3,7 +3,7 @@
 import json
 import subprocess
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
@@ -45,7 +45,7 @@ def test_previous_release_respects_the_hold(url, tmp_path, capsys):
     with open_store(url) as store:
         kwargs = {"price": Decimal("1.50")}
         for name in ("held", "deleted", "moved"):
-            store.put_job(name, "mail", At(datetime.now(timezone.utc)), kwargs=kwargs)
+            store.put_job(name, "mail", At(datetime.now(UTC)), kwargs=kwargs)
         store.put_job("recurring", "mail", Every(seconds=1), kwargs=kwargs)
         assert main(["export", url, "--output", f"{tmp_path}/jobs.jsonl"]) == 0
         assert main(["restore", url, f"{tmp_path}/jobs.jsonl", "--rewound", "--yes"]) == 0

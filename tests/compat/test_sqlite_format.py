@@ -1,15 +1,12 @@
 """A snapshot of the SQLite tables. Other releases share the file and depend on column names and order."""
 
-import re
 import sqlite3
 from contextlib import closing
-from pathlib import Path
 
 from leaselib import SQLiteStore
 from leaselib._leases import requests
 from leaselib._leases.requests import Finish
 from leaselib._util.clock import from_ms, to_ms
-from leaselib.stores.sqlite import _queries
 from tests.support.store_registry import ManualClock
 
 NOW_MS = 1_800_000_000_000
@@ -80,9 +77,3 @@ def test_stored_rows(tmp_path):
         for table, columns in expected.items():
             (row,) = db.execute(f"SELECT * FROM {table}")
             assert list(dict(row).items()) == list(columns.items())
-
-
-def test_no_statement_uses_numbered_placeholders():
-    """Early Python 3.12 releases warn about them."""
-    for file in Path(_queries.__file__).parent.glob("*.py"):
-        assert not re.search(r"\?\d", file.read_text("utf-8")), file.name

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable
-from typing import TypeVar
 
 import pytest
 
@@ -14,10 +13,9 @@ from tests.contract.store_driver import JOB, StoreDriver, reported_run
 from tests.support.store_registry import each_store
 
 THREADS = 8
-T = TypeVar("T")
 
 
-def run_concurrently(count: int, call: Callable[[int], T]) -> list[T]:
+def run_concurrently[T](count: int, call: Callable[[int], T]) -> list[T]:
     """Start `call(0)` to `call(count - 1)` together in threads, and return their results in completion order."""
     barrier = threading.Barrier(count)
     results: list[T] = []

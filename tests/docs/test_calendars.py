@@ -1,7 +1,7 @@
 """Calendars have the limits that the manual states."""
 
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -9,7 +9,7 @@ from leaselib import ConfigurationError, Cron, Every, Scheduler
 from leaselib.testing import Simulation
 from tests.docs import pages
 
-BEFORE_WEEK_53 = datetime(2026, 12, 20, tzinfo=timezone.utc)
+BEFORE_WEEK_53 = datetime(2026, 12, 20, tzinfo=UTC)
 
 
 def days_between_next_slots(schedule):
@@ -48,7 +48,7 @@ def test_error_for_a_bad_week_suggests_an_interval_instead_of_a_step():
 def test_move_across_midnight_gets_no_warning_up_to_six_hours(caplog, old, new, warns):
     scheduler = Scheduler("memory://")
     scheduler.add(lambda: None, Cron(old), name="report")
-    with Simulation(scheduler, at=datetime(2026, 2, 1, 12, tzinfo=timezone.utc)) as simulation:  # A Sunday.
+    with Simulation(scheduler, at=datetime(2026, 2, 1, 12, tzinfo=UTC)) as simulation:  # A Sunday.
         simulation.advance(days=1)
         simulation.store.reschedule("report", Cron(new))
     assert ("The new schedule" in caplog.text) == warns
@@ -59,7 +59,7 @@ def test_monthly_job_that_moves_within_one_night_keeps_its_runs_despite_the_warn
     days = []
     scheduler = Scheduler("memory://")
     scheduler.add(lambda ctx: days.append(f"{ctx.slot:%d %b}"), Cron("0 23 L * *"), name="invoices")
-    with Simulation(scheduler, at=datetime(2026, 1, 31, 22, tzinfo=timezone.utc)) as simulation:
+    with Simulation(scheduler, at=datetime(2026, 1, 31, 22, tzinfo=UTC)) as simulation:
         simulation.advance(days=1)
         simulation.store.reschedule("invoices", Cron("0 1 1 * *"))
         simulation.advance(days=29)

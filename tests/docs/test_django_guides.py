@@ -1,6 +1,5 @@
 """The guides' examples for Django work together in a new project."""
 
-import sys
 from pathlib import Path
 
 import pytest
@@ -37,7 +36,6 @@ urlpatterns = [path("sign-up/", views.sign_up)]
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="TestCase.enterContext() is new in Python 3.11.")
 def test_examples_pass_their_tests(project):
     project.run("django", "startproject", "website", ".")
     project.append("website/settings.py", pages.example("django.md", "INSTALLED_APPS"))

@@ -1,7 +1,7 @@
 """Troubleshooting's steps do the work of a run that a restart has left exactly once."""
 
 import re
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -10,7 +10,7 @@ from leaselib.cli import run_command
 from leaselib.testing import Simulation
 from tests.docs import pages
 
-SLOT = datetime(2031, 3, 4, 3, tzinfo=timezone.utc)
+SLOT = datetime(2031, 3, 4, 3, tzinfo=UTC)
 MANUAL_SLOT = SLOT + timedelta(minutes=5)
 NEWER_SLOT = SLOT + timedelta(minutes=10)
 

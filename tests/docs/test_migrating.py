@@ -1,7 +1,7 @@
 """What the page promises to users of APScheduler holds, and its loop keeps their jobs' times, arguments and pauses."""
 
 import re
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -13,7 +13,7 @@ from tests.docs import pages
 background = pytest.importorskip("apscheduler.schedulers.background")
 
 PARIS = ZoneInfo("Europe/Paris")
-START = datetime(2100, 1, 4, 9, 7, tzinfo=timezone.utc)
+START = datetime(2100, 1, 4, 9, 7, tzinfo=UTC)
 
 
 def remind(user, text="Tea"):

@@ -3,7 +3,7 @@
 import re
 import shlex
 from contextlib import closing
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from unittest.mock import Mock
 
 import pytest
@@ -97,7 +97,7 @@ def test_quickstart(project, program):
 def test_concepts_history_and_repairs(load_example, cli_on):
     send = Mock(side_effect=[None, ConnectionError("no answer"), None, None, None])
     scheduler = load_example(pages.example("concepts.md", "def report"), print=send)["scheduler"]
-    with Simulation(scheduler, at=datetime(2027, 1, 4, 0, 50, tzinfo=timezone.utc), raise_errors=False) as simulation:
+    with Simulation(scheduler, at=datetime(2027, 1, 4, 0, 50, tzinfo=UTC), raise_errors=False) as simulation:
         simulation.advance(hours=2)
         scheduler.stop()
         simulation.advance(minutes=20)

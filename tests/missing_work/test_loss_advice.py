@@ -3,7 +3,7 @@
 import logging
 import re
 import shlex
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -104,7 +104,7 @@ def test_refused_manual_run_sends_no_alert_and_holds_back_none(caplog):
     scheduler.on_problem(lambda subject, text: alerts.append(subject))
     scheduler.add(lambda: scheduler.run_now("report"), Every(hours=1), name="sync")
     scheduler.add(lambda ctx: None, Cron("10 * * * *"), name="report")
-    with Simulation(scheduler, at=datetime(2031, 3, 4, 2, 59, tzinfo=timezone.utc)) as simulation:
+    with Simulation(scheduler, at=datetime(2031, 3, 4, 2, 59, tzinfo=UTC)) as simulation:
         simulation.advance(minutes=9)
         assert "No thread was free for this manual run" in caplog.text
         assert alerts == []

@@ -2,7 +2,7 @@
 
 import queue
 from contextlib import ExitStack, closing
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -31,7 +31,7 @@ def test_processes_create_a_store_together_and_win_each_slot_once(url, opened):
         processes = [stack.enter_context(running(CLAIMANT, url)) for _ in range(3)]
         for process in processes:
             expect_line(process, "ready")
-        slot = datetime.now(timezone.utc).replace(microsecond=0)
+        slot = datetime.now(UTC).replace(microsecond=0)
         for process in processes:
             print(slot.isoformat(), file=process.stdin, flush=True)
         outputs = [process.communicate(timeout=60) for process in processes]

@@ -114,7 +114,7 @@ time_t time(time_t *out) {
     return now.tv_sec;
 }
 
-/* Python 3.10 waits for a lock until a time of day, which the kernel compares with the real date. */
+/* Some builds of Python wait for a lock until a time of day, which the kernel compares with the real date. */
 int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline) {
     struct timespec real_deadline = {deadline->tv_sec - date_shift_s, deadline->tv_nsec};
     int (*real_wait)(sem_t *, const struct timespec *) = dlsym(RTLD_NEXT, "sem_timedwait");

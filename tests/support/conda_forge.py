@@ -42,7 +42,7 @@ def main() -> None:
         "--into",
         nargs=2,
         metavar=("FOLDER", "REQUIREMENT"),
-        help="install one package instead, such as 'python 3.10.*'",
+        help="install one package instead, such as 'python 3.15.*'",
     )
     parser.add_argument("--platform", help="with --into, install for another platform, such as win-64")
     arguments = parser.parse_args()

@@ -41,7 +41,7 @@ def child_pids() -> set[int]:
         try:
             with open(f"{TASKS}/{thread}/children", "rb", buffering=0) as listing:
                 pids.update(map(int, listing.read().split()))
-        except (FileNotFoundError, ProcessLookupError):  # The thread has just exited.
+        except FileNotFoundError, ProcessLookupError:  # The thread has just exited.
             continue
     multiprocessing_helpers = {
         getattr(resource_tracker._resource_tracker, "_pid", None),

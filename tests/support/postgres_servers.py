@@ -309,7 +309,7 @@ def _is_usable(folder: Path) -> bool:
     """Return whether the folder has initdb and the server's user may run it, which fails in root's home folder."""
     try:
         subprocess.run([folder / "initdb", "--version"], capture_output=True, check=True, cwd="/", **_server_user())
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return False
     return True
 

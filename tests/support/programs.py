@@ -5,6 +5,7 @@ import shlex
 import shutil
 import stat
 import sys
+import sysconfig
 from pathlib import Path
 from typing import NoReturn
 
@@ -25,7 +26,8 @@ INSTALL_HINTS = {
     "postgres": f"apt-get install postgresql, or {_FROM_CONDA_FORGE}",
     "promtool": "apt-get install prometheus",
     "apache2": "apt-get install apache2-bin",
-    "mod_wsgi": "apt-get install libapache2-mod-wsgi-py3",
+    "mod_wsgi": "apt-get install apache2-dev && pip install mod_wsgi",
+    "libpython": "use a Python that has its shared library, as `.ci/release embedded` does",
     "cc": "apt-get install gcc libc6-dev",
     "ip": "apt-get install iproute2",
     "nft": "apt-get install nftables",
@@ -56,6 +58,12 @@ def require_program(name: str) -> str:
     if not found:
         skip_missing(name)
     return str(found[0])
+
+
+def require_shared_python() -> None:
+    """Skip the test unless this Python has the library that other programs embed."""
+    if not Path(sysconfig.get_config_var("LIBDIR"), f"libpython{sysconfig.get_python_version()}.so").exists():
+        skip_missing("libpython")
 
 
 def skip_missing(name: str) -> NoReturn:

@@ -6,7 +6,7 @@ import contextlib
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import redis
@@ -34,7 +34,7 @@ def _clock_waiter(servers: list[RedisServer], clock: SteppedClock) -> Callable[[
     def is_current(client: redis.Redis) -> bool:
         before = clock.now()
         seconds, microseconds = client.time()
-        server_time = datetime.fromtimestamp(seconds, timezone.utc) + timedelta(microseconds=microseconds)
+        server_time = datetime.fromtimestamp(seconds, UTC) + timedelta(microseconds=microseconds)
         return before - CLOCK_TOLERANCE <= server_time <= clock.now() + CLOCK_TOLERANCE
 
     def settle() -> None:
@@ -71,7 +71,7 @@ def _deployment(name: str) -> tuple[list[RedisServer], SteppedClock, str]:
 def under_test(name: str) -> Iterator[store_registry.StoreUnderTest]:
     """Yield a store on empty servers whose clock is reset to the real time."""
     servers, clock, url = _deployment(name)
-    clock.step((datetime.now(timezone.utc) - clock.now()).total_seconds())
+    clock.step((datetime.now(UTC) - clock.now()).total_seconds())
     for server in servers:
         server.client().flushall()
     stores: list[RedisStore] = []

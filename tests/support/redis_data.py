@@ -1,7 +1,7 @@
 """Key names, ACL rules and store checks that the Redis tests share."""
 
 import itertools
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
 import pytest
@@ -34,7 +34,7 @@ def slots_key(job):
 
 def current_second():
     """Return a due slot without contacting the server."""
-    return datetime.now(timezone.utc).replace(microsecond=0)
+    return datetime.now(UTC).replace(microsecond=0)
 
 
 def create_user(deployment, *, acl=PUBLISHED_ACL, without=()):

@@ -170,7 +170,7 @@ class RedisServer:
             self.client().ping()
         except redis.AuthenticationError:
             return True
-        except (redis.ConnectionError, redis.TimeoutError):
+        except redis.ConnectionError, redis.TimeoutError:
             return False
         except redis.ResponseError:
             return True

@@ -3,7 +3,6 @@
 import sys
 import traceback
 from collections.abc import Mapping
-from contextvars import Context
 
 SECRET = "reset-token-7f3a"
 
@@ -19,7 +18,7 @@ def shows_in_sentry(value):
     """Return whether Sentry could show the secret. It lists the items of a container, whatever its `repr` is."""
     if shows_in_repr(value):
         return True
-    if isinstance(value, Mapping | Context):  # A context is a mapping from Python 3.14 on.
+    if isinstance(value, Mapping):  # A context of variables is one too.
         return any(map(shows_in_sentry, value.values()))
     return isinstance(value, tuple | list | set) and any(map(shows_in_sentry, value))
 

@@ -1,6 +1,6 @@
 """Arguments of every type that is stored beside JSON's. Compare their `repr`, because `==` ignores zones and digits."""
 
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -9,7 +9,7 @@ TYPED = {
     "user": UUID(int=42),
     "price": Decimal("19.90"),
     "when": datetime(2027, 10, 31, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Paris")),
-    "more": [date(2027, 1, 31), "2027-01-31", {"at": time(9, 30, tzinfo=timezone.utc), "wait": timedelta(minutes=10)}],
+    "more": [date(2027, 1, 31), "2027-01-31", {"at": time(9, 30, tzinfo=UTC), "wait": timedelta(minutes=10)}],
 }
 AS_JSON = {
     "user": "00000000-0000-0000-0000-00000000002a",

@@ -1,14 +1,11 @@
 """Wait for a condition instead of sleeping for a fixed time."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import tenacity
 
-T = TypeVar("T")
 
-
-def until(condition: Callable[[], T], what: str = "the condition", within_s: float = 20.0) -> T:
+def until[T](condition: Callable[[], T], what: str = "the condition", within_s: float = 20.0) -> T:
     """Call `condition` until it returns a true value, and return that value.
 
     Raises:

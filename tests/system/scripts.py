@@ -5,17 +5,12 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 from textwrap import dedent
 from typing import NamedTuple
-
-import pytest
 
 from leaselib import SQLiteStore
 from tests.support.processes import signal_group
 from tests.support.programs import PROJECT_ROOT
-
-SUPPORTED_VERSIONS = ("3.10", "3.11", "3.12", "3.13", "3.14", "3.15")
 
 PRELUDE = """
 import multiprocessing, os, signal, subprocess, sys, threading, time
@@ -57,45 +52,12 @@ class Outcome(NamedTuple):
     runs: list[str]
 
 
-def other_pythons():
-    """Return the paths of the other supported interpreters on PATH or in pyenv, by version."""
-    pyenv = Path(os.environ.get("PYENV_ROOT") or "~/.pyenv").expanduser()
-    folders = list(map(Path, os.get_exec_path()))
-    if os.access(pyenv, os.X_OK):  # After `su`, the variable can name another user's folder.
-        folders += sorted(pyenv.glob("versions/*/bin"))
-    found = {}
-    for folder in folders:
-        if folder.name == "shims":  # A version manager's shim fails unless its version is activated.
-            continue
-        for version in SUPPORTED_VERSIONS:
-            path = folder / f"python{version}"
-            if version != f"3.{sys.version_info.minor}" and os.access(path, os.X_OK):
-                found.setdefault(version, str(path))
-    return found
-
-
-PYTHONS = [
-    pytest.param(sys.executable, id="current"),
-    *(pytest.param(path, id=version, marks=pytest.mark.release) for version, path in other_pythons().items()),
-]
-
-
-def link_dependencies(folder):
-    """Return a directory from which any interpreter can import tenacity, which is pure Python."""
-    import tenacity
-
-    dependencies = folder / "dependencies"
-    dependencies.mkdir()
-    (dependencies / "tenacity").symlink_to(Path(tenacity.__file__).parent)
-    return str(dependencies)
-
-
 @contextlib.contextmanager
-def running_script(folder, *parts, python=sys.executable, launcher=()):
+def running_script(folder, *parts, launcher=()):
     """Run PRELUDE followed by `parts` in a new process group, and kill that group afterwards."""
     source = "\n".join(dedent(part) for part in (PRELUDE, *parts))
-    command = [*launcher, python, "-W", "ignore::DeprecationWarning", "-c", source]
-    environment = {**os.environ, "PYTHONPATH": f"{PROJECT_ROOT}{os.pathsep}{link_dependencies(folder)}"}
+    command = [*launcher, sys.executable, "-W", "ignore::DeprecationWarning", "-c", source]
+    environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT)}
     with subprocess.Popen(
         command,
         cwd=folder,

@@ -2,7 +2,7 @@
 
 import threading
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -71,7 +71,7 @@ def test_typed_times_are_local_across_daylight_saving_time(browser, cluster_url,
     scheduler = Scheduler(cluster_url)
     scheduler.handler("bill")(lambda ctx: slots.append(ctx.slot))
     # In New York, 01:00 came twice on this day: at 05:00 and at 06:00 UTC.
-    night = datetime(2020, 11, 1, tzinfo=timezone.utc)
+    night = datetime(2020, 11, 1, tzinfo=UTC)
     schedule = Cron("0 * 1 11 *", "UTC", start=night)
     scheduler.put_job("bill", "bill", schedule)
     scheduler.pause("bill")

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.cluster import CLUSTER_STORES, Cluster, due_in, has_exited, slots_between
-from tests.system.scripts import link_dependencies, other_pythons
+from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -16,24 +16,13 @@ EXIT_S = 10.0
 EXIT_OPTIONS = {"lease": 6, "heartbeat": 0.5, "stop_timeout": 2 * EXIT_S}
 """With this stop timeout, a process that waits for a sleeping handler misses EXIT_S."""
 SHORT_STOP_TIMEOUT_S = 0.5
-# The other interpreters have no database drivers, so they use SQLite.
-ENVIRONMENTS = [
-    pytest.param((sys.executable, "sqlite"), id="sqlite"),
-    *(pytest.param((sys.executable, store), id=store, marks=pytest.mark.release) for store in ("redis", "postgres")),
-    *(
-        pytest.param((path, "sqlite"), id=version, marks=pytest.mark.release)
-        for version, path in other_pythons().items()
-    ),
-]
 
 
-@pytest.fixture(params=ENVIRONMENTS)
+@pytest.fixture(params=release_except(["sqlite", "redis", "postgres"], "sqlite"))
 def cluster(request, tmp_path):
-    """A cluster whose `spawn` uses one of the environments and EXIT_OPTIONS."""
-    python, store = request.param
-    with CLUSTER_STORES[store](tmp_path) as url, contextlib.closing(Cluster(url, tmp_path)) as cluster:
-        env = {"PYTHONPATH": link_dependencies(tmp_path)}
-        cluster.spawn = functools.partial(cluster.spawn, python=python, env=env, **EXIT_OPTIONS)
+    """A cluster whose `spawn` uses EXIT_OPTIONS."""
+    with CLUSTER_STORES[request.param](tmp_path) as url, contextlib.closing(Cluster(url, tmp_path)) as cluster:
+        cluster.spawn = functools.partial(cluster.spawn, **EXIT_OPTIONS)
         yield cluster
 
 
@@ -96,7 +85,6 @@ def test_unresponsive_handler_delays_the_exit_only_by_the_stop_timeout(cluster, 
 
 @pytest.mark.release
 def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
-    """Python 3.12.0 to 3.12.2 cannot start threads by then, so a run must need only the threads that exist."""
     lease_s = 3.0
     tick = {"name": "tick", "do": "quick", "every_ms": 400}
     instance = cluster.spawn(job("sleep", seconds=1.5 * lease_s), tick, then="end_with_serving_thread", lease=lease_s)

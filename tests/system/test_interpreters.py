@@ -1,31 +1,28 @@
-"""Behavior that differs between Python versions, on every installed interpreter."""
+"""Deferred annotations and inherited context variables do not affect jobs."""
 
 import pytest
 
-from tests.system.scripts import PYTHONS, run_script
+from tests.system.scripts import run_script
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
-# Before Python 3.14, only quoted annotations may name something that is not defined.
-UNDEFINED_ANNOTATIONS = '''
+UNDEFINED_ANNOTATIONS = """
 import contextlib, functools
 
-source = """
 def handler(ctx: Missing) -> os.Missing: started.set()
 def listener(event: Missing): pass
 @contextlib.contextmanager
 def around(ctx: Missing): yield
 class Service:
     def method(self, ctx: Missing): pass
-"""
-exec(source if sys.version_info >= (3, 14) else "from __future__ import annotations" + source)
+
 scheduler.on("success", listener)
 scheduler.every(days=300, name="method")(Service().method)
 scheduler.every(days=300, name="partial")(functools.partial(handler))
 scheduler.every(days=300, name="work", around=around)(handler)
 scheduler.start().run_now("work")
 assert started.wait(20)
-'''
+"""
 INHERITED_CONTEXT = """
 import contextvars
 from tests.support.deprecations import raise_warnings
@@ -40,14 +37,12 @@ assert started.wait(20)
 """
 
 
-@pytest.mark.parametrize("python", PYTHONS)
-def test_annotations_are_not_evaluated(tmp_path, python):
-    outcome = run_script(tmp_path, UNDEFINED_ANNOTATIONS, python=python)
+def test_annotations_are_not_evaluated(tmp_path):
+    outcome = run_script(tmp_path, UNDEFINED_ANNOTATIONS)
     assert (outcome.status, outcome.runs) == (0, ["success"])
 
 
-@pytest.mark.parametrize("python", PYTHONS)
-def test_handlers_and_listeners_inherit_no_context_variables(tmp_path, monkeypatch, python):
+def test_handlers_and_listeners_inherit_no_context_variables(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHON_THREAD_INHERIT_CONTEXT", "1")  # This is the default of free-threaded builds.
-    outcome = run_script(tmp_path, INHERITED_CONTEXT, python=python)
+    outcome = run_script(tmp_path, INHERITED_CONTEXT)
     assert outcome.output.split() == ["nobody", "nobody"]

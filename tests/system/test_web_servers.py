@@ -18,10 +18,10 @@ from leaselib import At, open_store
 from tests.docs import pages
 from tests.support.dashboard import hidden_fields
 from tests.support.ports import free_port
-from tests.support.programs import PROJECT_ROOT, require_program, skip_missing
+from tests.support.programs import PROJECT_ROOT, require_program
 from tests.support.waiting import until
 from tests.support.web import Project, responds
-from tests.system.server_commands import APACHE_CONFIG, APACHE_MODULES
+from tests.system.server_commands import apache_config
 
 pytestmark = [pytest.mark.system, pytest.mark.release]
 
@@ -83,13 +83,11 @@ def serving(folder, program, *arguments):
             print((folder / "log").read_text())  # pytest shows this if the test fails.
 
 
-def test_apache_reload_hands_a_running_command_over_with_the_default_stop_timeout(folder):
-    if not (APACHE_MODULES / "mod_wsgi.so").exists():
-        skip_missing("mod_wsgi")
+def test_mod_wsgi_reload_hands_a_running_command_over_with_the_default_stop_timeout(folder):
     for package in (PROJECT_ROOT / "leaselib", Path(tenacity.__file__).parent):
         shutil.copytree(package, folder / package.name, ignore=shutil.ignore_patterns("docs"))
     (folder / "shop.wsgi").write_text(JOBS)
-    (folder / "config").write_text(APACHE_CONFIG.format(folder=folder, port=free_port(), modules=APACHE_MODULES))
+    (folder / "config").write_text(apache_config(folder, free_port()))
 
     with serving(folder, "apache2", "-f", folder / "config", "-DFOREGROUND") as apache:
         until(lambda: list(folder.glob("1.*")), "the first attempt", 40)

@@ -7,13 +7,10 @@ from __future__ import annotations
 
 import abc
 from collections.abc import Callable
-from typing import TypeVar
 
 from leaselib._core.io.outbox import PendingRequest
 from leaselib._core.state.job import LoadedJob
 from leaselib._core.timing import is_due
-
-T = TypeVar("T")
 
 MAX_SLACK_MS = 4_000
 """How early a round may start in order to share a round trip with another periodic request.
@@ -22,7 +19,7 @@ By default, an instance polls for operator actions more often than this, so such
 """
 
 
-class RecurringRequest(PendingRequest[T]):
+class RecurringRequest[T](PendingRequest[T]):
     """A request that queues itself when it is due. Subclasses call `schedule_next` when a round is complete."""
 
     may_start_early = True

@@ -5,12 +5,9 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class TimerQueue(Generic[T]):
+class TimerQueue[T]:
     """Items ordered by due time, and by insertion among equal times."""
 
     def __init__(self) -> None:

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from leaselib._operations.manual_runs.caller_wait import POLL_INTERVAL_S
 from leaselib._operations.storage import BoundStore
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
-
-T = TypeVar("T")
 
 FIRST_REPORT_DELAY_MS = 1_000
 """How long after its start an instance may still be missing from the store."""
@@ -19,7 +16,7 @@ REGISTRATION_DELAY_MS = 3_000
 """How long after its start an instance may still be registering its jobs."""
 
 
-def await_registration(store: BoundStore, find: Callable[[], T], wait_ms: int = REGISTRATION_DELAY_MS) -> T:
+def await_registration[T](store: BoundStore, find: Callable[[], T], wait_ms: int = REGISTRATION_DELAY_MS) -> T:
     """Return the result of `find`. While it is false, give an instance that has just started time to register."""
     started_ms = clock.SYSTEM.boot_ms()
     while True:

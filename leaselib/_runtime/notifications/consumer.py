@@ -5,15 +5,12 @@ from __future__ import annotations
 import threading
 from abc import ABC, abstractmethod
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 from leaselib._runtime.notifications.settings import NotificationSettings
 from leaselib._util import threads
 
-Item = TypeVar("Item")
 
-
-class Consumer(ABC, Generic[Item]):
+class Consumer[Item](ABC):
     """Consumes items one at a time, on a thread that starts on demand.
 
     A subclass provides the queue of items, and guards it with the lock of the condition `_changed`.

@@ -125,7 +125,6 @@ def _tls_options(query: Mapping[str, str]) -> dict[str, Any]:
     for name in _TLS_PATHS:
         if name in query and ("\0" in query[name] or not os.access(query[name], os.R_OK)):
             raise InvalidURLError(f"sets {name} to a file that cannot be read. Check its path and permissions.")
-    # Always set ssl_check_hostname, because redis-py before 6.0 does not check host names by default.
     options = {"ssl_cert_reqs": "required", "ssl_check_hostname": True, **_parse(query, _TLS_PARSERS)}
     if options["ssl_cert_reqs"] == "none":
         options["ssl_check_hostname"] = False

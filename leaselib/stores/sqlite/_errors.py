@@ -1,7 +1,6 @@
 """Classify SQLite and operating system errors and translate them into StoreError.
 
-Errors are recognized by their messages, because Python 3.10 does not expose SQLite's error codes. SQLite does not
-localize its messages.
+Errors are recognized by their messages, because one code can have several causes. SQLite does not localize them.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ def _is_remote_on_macos(directory: Path) -> bool:
     command = ["/bin/df", "-P", str(directory)]
     try:
         result = subprocess.run(command, capture_output=True, check=False, timeout=DF_TIMEOUT_S)  # noqa: S603
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
     rows = result.stdout.splitlines()[1:]
     return any(not row.startswith(b"/dev/") for row in rows)

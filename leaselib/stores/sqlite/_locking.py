@@ -17,7 +17,6 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 import tenacity
 
@@ -27,7 +26,6 @@ from leaselib.stores.sqlite._errors import WriteGateTimeoutError, is_locked, nee
 if sys.platform != "win32":
     import fcntl
 
-T = TypeVar("T")
 
 # After a slow write, a process pauses for a share of the write's duration so that other processes get the lock.
 SLOW_WRITE_S = 0.005
@@ -58,7 +56,7 @@ class WriteGate:
         self._cooldown_end_s = 0.0
         self.lock_conflicts = 0  # How often a writer has found the file locked by another connection.
 
-    def run(self, write: Callable[[], T], deadline_s: float) -> T:
+    def run[T](self, write: Callable[[], T], deadline_s: float) -> T:
         """Call `write` once no other thread is writing. Raise TimeoutError if the deadline passes first."""
         earlier_conflicts = self.lock_conflicts
         if not self.lock.acquire(timeout=max(0.0, deadline_s - now_s())):
@@ -104,7 +102,7 @@ def release_advisory_lock(wal_fd: int | None) -> None:
             fcntl.flock(wal_fd, fcntl.LOCK_UN)
 
 
-def retry_while_locked(operation: Callable[[], T], *, waiting_since_s: float, deadline_s: float) -> T:
+def retry_while_locked[T](operation: Callable[[], T], *, waiting_since_s: float, deadline_s: float) -> T:
     """Call `operation` until it no longer finds the database locked. Raise its error at the deadline."""
 
     def next_delay_s(_: tenacity.RetryCallState) -> float:

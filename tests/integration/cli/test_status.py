@@ -64,7 +64,7 @@ def test_json_values(cli, db):
     assert (result.code, status["reachable"], status["namespace"], status["store"]) == (0, True, "default", db.url)
     with deadline():
         assert status["clock_offset"] == pytest.approx(0, abs=0.5)
-    assert abs(datetime.fromisoformat(status["now"].replace("Z", "+00:00")).timestamp() - time.time()) < 30
+    assert abs(datetime.fromisoformat(status["now"]).timestamp() - time.time()) < 30
     run = status["jobs"][0]["last"]
     assert run["slot"] == format_iso(slot)
     assert (run["status"], run["attempt"], run["runner"], run["lease"]) == ("running", 1, "api-7", 100)

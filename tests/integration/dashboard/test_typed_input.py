@@ -1,7 +1,7 @@
 """A typed time is in the zone that the page shows, and a mistake returns the form with its input."""
 
 import re
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from urllib.parse import urlencode
 from zoneinfo import ZoneInfo
 
@@ -108,7 +108,7 @@ def test_start_of_the_upcoming_runs_on_each_page(site, zone, ahead):
     [("01:00", "repeats"), ("01:00:00 EDT", "05:00"), ("01:00 EST", "06:00"), ("02:00", "07:00"), ("01:00 JST", "not")],
 )
 def test_slot_in_the_night_when_daylight_saving_time_ends(typed, expected):
-    with running_site(at=datetime(2026, 11, 1, 2, 20, tzinfo=timezone.utc)) as site:
+    with running_site(at=datetime(2026, 11, 1, 2, 20, tzinfo=UTC)) as site:
         site.stay_down_for(6)
         page = site.submit(site.open(), "rerun", time=typed, zone=NEW_YORK)
         site.advance(minutes=1)

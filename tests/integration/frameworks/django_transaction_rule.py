@@ -7,7 +7,7 @@ import logging
 import sys
 import threading
 from contextlib import closing, contextmanager, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import django
@@ -22,7 +22,7 @@ from leaselib.testing import Simulation
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
 django.setup()
 
-NOW = datetime.now(timezone.utc).replace(microsecond=0)
+NOW = datetime.now(UTC).replace(microsecond=0)
 TOMORROW, NEXT_WEEK = At(NOW + timedelta(days=1)), At(NOW + timedelta(days=7))
 ENDINGS = pytest.mark.parametrize("commits", [True, False], ids=["commit", "rollback"])
 
@@ -189,7 +189,7 @@ def test_tries_start_at_the_commit_except_a_deleted_one(scheduler, simulation, t
 # A store in Django's own SQLite file
 
 
-@pytest.fixture(params=["IMMEDIATE", "DEFERRED"] if django.VERSION >= (5, 1) else ["DEFERRED"])
+@pytest.fixture(params=["IMMEDIATE", "DEFERRED"])
 def sharing(request, tmp_path):
     options = {"transaction_mode": "IMMEDIATE"} if request.param == "IMMEDIATE" else {}
     connection.settings_dict.update(NAME=str(tmp_path / "shop.db"), OPTIONS=options)

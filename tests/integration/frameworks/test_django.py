@@ -22,9 +22,8 @@ WORKER = ("manage.py", "leaselib", "worker")
 SETTINGS = """
 INSTALLED_APPS += ["shop", "leaselib.integrations.django"]
 LEASELIB = {"URL": f"sqlite:///{BASE_DIR}/db.sqlite3", "LEASE": 60, "JITTER": 0}
+DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}
 """
-if django.VERSION >= (5, 1):
-    SETTINGS += 'DATABASES["default"]["OPTIONS"] = {"transaction_mode": "IMMEDIATE"}'
 # The job only reads. Starting a transaction would make Django replace a lost connection by itself.
 JOBS = """
 from django.contrib.sessions.models import Session
@@ -414,14 +413,13 @@ def test_run_can_finish_in_a_django_transaction(project, database, request):
         project.wait_for_success("delete_sessions")
 
 
-TASKS_PACKAGE = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
 TASK_SETTINGS = """
 INSTALLED_APPS += ["django_tasks_db"]
 TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
 """
-ENQUEUING_JOB = f"""
+ENQUEUING_JOB = """
 from django.db import connection, transaction
-from {TASKS_PACKAGE} import task
+from django.tasks import task
 from leaselib.integrations.django import scheduler
 
 @task
@@ -694,8 +692,7 @@ print("checked")
 def test_check_warns_about_deferred_transactions_on_the_stores_file(project):
     output = project.run("manage.py", "shell", "-c", SHARED_FILE_SCRIPT)
     assert "checked" in output
-    assert ("To keep sharing the file, add 'transaction_mode'" in output) is (django.VERSION >= (5, 1))
-    assert ("Sharing the file needs Django 5.1" in output) is (django.VERSION < (5, 1))
+    assert "To keep sharing the file, add 'transaction_mode'" in output
 
 
 WITHOUT_PSYCOPG_SCRIPT = """

@@ -17,7 +17,7 @@ from leaselib import Scheduler
 
 settings.configure(
     SECRET_KEY="secret",
-    ADMINS=["admin@example.com" if django.VERSION >= (6,) else ("Admin", "admin@example.com")],
+    ADMINS=["admin@example.com"],
     EMAIL_BACKEND="django.core.mail.backends.locmem.EmailBackend",
     LOGGING={
         "version": 1,

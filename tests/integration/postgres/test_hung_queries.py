@@ -3,7 +3,7 @@
 import subprocess
 import sys
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -48,7 +48,7 @@ def waiting_writes(server):
     [("autocommit", True, 1), ("transaction", True, 1), pytest.param("autocommit", False, 2, id="step left out")],
 )
 def test_write_behind_a_lock(server, admin, store, effects, mode, ends_query, writes):
-    store.put_job("report", "report", At(datetime.now(timezone.utc)))
+    store.put_job("report", "report", At(datetime.now(UTC)))
 
     with admin.transaction():
         admin.execute("LOCK TABLE effects")

@@ -40,13 +40,10 @@ def test_flags_are_read_as_the_driver_reads_them(text):
 
 
 @pytest.mark.parametrize("parameter", ["ssl_min_version=772", "ssl_exclude_verify_flags=[VERIFY_X509_STRICT]"])
-def test_tls_parameter_is_rejected_only_if_the_installed_driver_lacks_it(parameter):
+def test_tls_parameter_reaches_the_driver(parameter):
     name = parameter.partition("=")[0]
-    if name in inspect.signature(redis.SSLConnection).parameters:
-        assert RedisStore(f"rediss://h?{parameter}")._config.server_options[name]
-    else:
-        with pytest.raises(ConfigurationError, match=f"does not support {name}. Upgrade"):
-            RedisStore(f"rediss://h?{parameter}")
+    assert name in inspect.signature(redis.SSLConnection).parameters
+    assert RedisStore(f"rediss://h?{parameter}")._config.server_options[name]
 
 
 def test_url_of_an_application_client_works(primary, connect):

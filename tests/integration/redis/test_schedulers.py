@@ -1,7 +1,7 @@
 """Schedulers on Redis during failovers, replication stalls and data corruption."""
 
 import threading
-from datetime import timezone
+from datetime import UTC
 
 import pytest
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(120)]
 
 
 class SingleSlot(Schedule):
-    tz = timezone.utc
+    tz = UTC
 
     def __init__(self, slot):
         object.__setattr__(self, "slot_ms", to_ms(slot))

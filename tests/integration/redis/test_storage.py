@@ -5,7 +5,7 @@ import json
 import secrets
 import tempfile
 import warnings
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from urllib.parse import quote
 
 import pytest
@@ -83,7 +83,7 @@ def test_namespaces_and_databases_are_isolated(server, connect):
 
 
 def test_slots_far_from_the_present(store):
-    slot = datetime(1950, 2, 3, tzinfo=timezone.utc) + 7 * MILLISECOND
+    slot = datetime(1950, 2, 3, tzinfo=UTC) + 7 * MILLISECOND
     for year in (5500, 9999):
         assert claim(store, slot.replace(year=year)).outcome == "early"
     win(store, slot, max_late=3e9)

@@ -6,7 +6,7 @@ import signal
 import sqlite3
 import warnings
 from contextlib import closing, contextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from tests.support.sql_stores import (
     MS,
@@ -18,7 +18,7 @@ UNLIMITED_LATENESS_S = 100 * 365 * 86_400  # The longest valid duration, because
 
 def slot(number):
     """Return a slot in the past that is the same in every process."""
-    return datetime(2026, 1, 1, tzinfo=timezone.utc) + number * MS
+    return datetime(2026, 1, 1, tzinfo=UTC) + number * MS
 
 
 def claim(store, job, at, token, **options):
@@ -63,7 +63,7 @@ def forked(work, fork=None):
     """Call `work` in a forked child. Return the string that it returns, or a description of its exception."""
     read_end, write_end = os.pipe()
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # Python 3.12 warns about forking with threads.
+        warnings.simplefilter("ignore", DeprecationWarning)  # Python warns about forking with threads.
         pid = (fork or os.fork)()
     if pid == 0:
         try:

@@ -5,7 +5,7 @@ import re
 import sqlite3
 import subprocess
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -15,7 +15,7 @@ from leaselib.stores import NotInitializedError
 from leaselib.stores.sqlite import _file, _filesystem, _schema
 from tests.integration.sqlite.sqlite_files import UNLIMITED_LATENESS_S
 
-SLOT = datetime(2026, 1, 1, tzinfo=timezone.utc)
+SLOT = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def edit(path, *statements):
@@ -131,7 +131,7 @@ def test_claim_can_be_resent_after_a_failed_flush(store, monkeypatch):
 def test_store_does_not_depend_on_the_default_of_autocommit(store, monkeypatch):
     """A future Python release will change that default to False."""
     connect = sqlite3.Connection
-    default = {"autocommit": False} if sys.version_info >= (3, 12) else {}
+    default = {"autocommit": False}
     monkeypatch.setattr(sqlite3, "Connection", lambda *a, **k: connect(*a, **{**default, **k}))
     assert store.claim("job", SLOT, "token", "runner", max_late=UNLIMITED_LATENESS_S).outcome == "won"
     assert store.probe().epoch == store.ping().epoch

@@ -2,7 +2,7 @@
 
 import json
 from contextlib import ExitStack
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 from unittest.mock import Mock
 
@@ -18,7 +18,7 @@ from leaselib.testing import Simulation
 
 pytestmark = pytest.mark.slow
 
-START = datetime(2031, 3, 4, 2, 50, tzinfo=timezone.utc)
+START = datetime(2031, 3, 4, 2, 50, tzinfo=UTC)
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 
 

@@ -89,6 +89,12 @@ def _edit_function(patch, target, edited):
     path = Path(inspect.getfile(function))
     source = inspect.getsource(function)
     code = compile(path.read_text().replace(source, edited(source)), path, "exec", dont_inherit=True)
-    for name in function.__qualname__.split("."):
-        code = next(inner for inner in code.co_consts if isinstance(inner, CodeType) and inner.co_name == name)
-    patch.setattr(function, "__code__", code)
+    new_code = next(inner for inner in _nested_code(code) if inner.co_qualname == function.__code__.co_qualname)
+    patch.setattr(function, "__code__", new_code)
+
+
+def _nested_code(code):
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield inner
+            yield from _nested_code(inner)

@@ -10,15 +10,13 @@ import sys
 import time
 from collections import Counter
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 from tests.support import virtual_threads
 
 JOBS = 100
 ONE_OFFS = 300
-COMPREHENSIONS = ("<listcomp>", "<setcomp>", "<dictcomp>")
-"""They are functions only before Python 3.12."""
 
 calls = Counter()
 
@@ -45,8 +43,8 @@ def measured(report, name, done):
     yield
     counted = calls.copy()
     report[name] = Counter()
-    for (file, function), count in counted.items():
-        if package in Path(file).parents and function not in COMPREHENSIONS:
+    for (file, _), count in counted.items():
+        if package in Path(file).parents:
             report[name][str(Path(file).relative_to(package))] += count / (len(done) - before)
 
 
@@ -71,7 +69,7 @@ def measure(folder):
 
     scheduler = Scheduler(f"sqlite:///{folder}/stored.db", max_workers=10, jitter=0)
     scheduler.handler("job")(handler)
-    due = datetime.fromtimestamp(time.time(), timezone.utc)
+    due = datetime.fromtimestamp(time.time(), UTC)
     with measured(report, "put_job", puts):
         for number in range(ONE_OFFS):
             puts.append(scheduler.put_job(f"job:{number}", "job", At(due), kwargs={"user": number}))

@@ -5,7 +5,7 @@ import threading
 import time
 from collections import Counter
 from contextlib import closing, contextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from random import Random
 
 from tests.search.workdays.plan import FULL_HISTORY, LEASE_MS, MAX_LAG_MS
@@ -29,11 +29,11 @@ def to_ms(instant):
 
 
 def from_ms(time_ms):
-    return datetime.fromtimestamp((START_MS + time_ms) / 1_000, timezone.utc)
+    return datetime.fromtimestamp((START_MS + time_ms) / 1_000, UTC)
 
 
 def _time_of_one_off(text):
-    return datetime.fromisoformat(text.removeprefix("at ").replace("Z", "+00:00"))
+    return datetime.fromisoformat(text.removeprefix("at "))
 
 
 def sleep_ms(duration_ms):

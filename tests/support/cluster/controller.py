@@ -86,10 +86,10 @@ class Cluster:
         self.instances.append(instance)
         return instance
 
-    def spawn(self, *jobs, then="forever", python=sys.executable, env=None, conf=None, **options):
+    def spawn(self, *jobs, then="forever", env=None, conf=None, **options):
         """Start an instance without waiting for it. `then` names one of `instance_program.SCENARIOS`."""
         conf = self.make_config(list(jobs), options, then=then, **(conf or {}))
-        return self.run([python, "-m", "tests.support.instance_program"], conf, env or {})
+        return self.run([sys.executable, "-m", "tests.support.instance_program"], conf, env or {})
 
     def boot(self, count, *jobs, **options):
         """Start several instances and wait until their schedulers are running."""

@@ -18,7 +18,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.clock_shim import SteppedClock
 from tests.support.cluster import Cluster, Instance
@@ -32,7 +32,6 @@ STARTUP_TIMEOUT_S = 20.0
 LOCK_TIMEOUT_S = 0.5
 """How long to wait for SQLite's write lock."""
 NEVER = 1 << 62
-T = TypeVar("T")
 
 
 class Member:
@@ -114,7 +113,7 @@ class FaultInjector:
             end_s, _, undo = heapq.heappop(self._undo)
             self._at(end_s, undo)
 
-    def _at(self, at_s: float, action: Callable[[], T]) -> T:
+    def _at[T](self, at_s: float, action: Callable[[], T]) -> T:
         """Call `action` at a planned time. The plan's clock stops while it runs."""
         self.cluster.wait_until(self._origin + at_s)
         done = action()

@@ -10,7 +10,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 from leaselib import Every, Run, SQLiteStore, Store, StoreError, open_store
 from leaselib._util import clock as system_clock
@@ -26,7 +26,6 @@ INTERVAL_MS = 800
 OVERRIDE_INTERVAL_MS = 1300
 JOB: Mapping[str, Any] = {"name": NAME, "do": "work", "seconds": 0.6, "every_ms": INTERVAL_MS, "report_progress": True}
 TIMEOUT_S = 30.0
-T = TypeVar("T")
 
 
 class Operator:
@@ -140,7 +139,7 @@ def open_client(cluster: Cluster, clock: SteppedClock | None) -> Store:
     return SQLiteStore(cluster.file, clock=stepped)
 
 
-def retry(action: Callable[[], T]) -> T:
+def retry[T](action: Callable[[], T]) -> T:
     """Call `action` until it raises no store error."""
     return _until(lambda: [action()], "the store responds")[0]
 

@@ -212,7 +212,6 @@ def test_exception_that_cannot_be_rebuilt_is_described(ctx, application):
 
 
 @in_both_places
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="Exception groups need Python 3.11.")
 def test_exception_group_keeps_its_members(ctx, application):
     with pytest.raises(Exception, match="Orders") as caught:
         ctx.call(application.fail_with_a_group)

@@ -1,6 +1,6 @@
 """Leases while the runner's packets are dropped. The runner reaches the store at an address of its own."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -30,7 +30,7 @@ def resolver(enter):
 def steps(url, connect, enter, resolver):
     """Start a long run and its backup. The list receives the attempt's number ten times a second."""
     steps = []
-    schedule = At(datetime.now(timezone.utc))
+    schedule = At(datetime.now(UTC))
 
     def work(ctx):
         for _ in range(600):

@@ -3,7 +3,7 @@
 import enum
 import json
 import random
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -21,7 +21,7 @@ from leaselib._job_rules.registry import StoredDefinition
 from tests.support.typed_arguments import AS_JSON, TYPED, TYPES
 
 PARIS = ZoneInfo("Europe/Paris")
-OFFSETS = [None, timezone.utc, timezone(timedelta(hours=-3, minutes=-30)), timezone(timedelta(seconds=561))]
+OFFSETS = [None, UTC, timezone(timedelta(hours=-3, minutes=-30)), timezone(timedelta(seconds=561))]
 ZONES = [*OFFSETS, PARIS, ZoneInfo("Australia/Lord_Howe"), ZoneInfo("UTC")]
 KEYS = ["0", "1", "-1", "", "types", "uuid", "a b", "é"]
 EXTREMES = [

@@ -1,7 +1,7 @@
 """What a stored job inherits, as its instance runs it and as other processes read it."""
 
 import threading
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -15,7 +15,7 @@ from leaselib.testing import Simulation
 from tests.support.waiting import until
 
 DAILY = Every(days=1)
-ONE_OFF = At(datetime(2090, 1, 1, tzinfo=timezone.utc))
+ONE_OFF = At(datetime(2090, 1, 1, tzinfo=UTC))
 
 
 def shown_options(store):

@@ -2,7 +2,7 @@
 
 import random
 import uuid
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -10,7 +10,7 @@ from leaselib import At, Scheduler
 from leaselib._job_rules.generated_names import build, shorten, split, was_enqueued
 from leaselib._leases.records import JobState
 
-SOON = At(datetime(2100, 1, 1, tzinfo=timezone.utc))
+SOON = At(datetime(2100, 1, 1, tzinfo=UTC))
 
 
 def counts_as_enqueued(scheduler, name):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 from hypothesis import given
@@ -43,12 +43,12 @@ RECORD = RunRecord(
 @given(st.integers(min_value=-62_135_596_800_000, max_value=253_402_300_799_999))
 def test_milliseconds_round_trip_through_datetime(ms: int):
     assert to_ms(from_ms(ms)) == ms
-    assert from_ms(ms).tzinfo is timezone.utc
+    assert from_ms(ms).tzinfo is UTC
 
 
 @pytest.mark.parametrize(("micros", "ms"), [(0, 0), (999, 0), (1_000, 1), (-1, -1), (-1_000, -1), (-1_001, -2)])
 def test_to_ms_rounds_down(micros: int, ms: int):
-    assert to_ms(datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=micros)) == ms
+    assert to_ms(datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=micros)) == ms
 
 
 def test_to_ms_respects_the_time_zone():

@@ -1,6 +1,6 @@
 """`Scheduler.view`: each state of a job, and what reading it costs."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import pytest
@@ -10,7 +10,7 @@ from leaselib.testing import Simulation
 from tests.support import stored_runs
 from tests.support.instance_info import report_progress
 
-START = datetime(2030, 1, 1, tzinfo=timezone.utc)
+START = datetime(2030, 1, 1, tzinfo=UTC)
 
 
 class Site:

@@ -73,7 +73,7 @@ def report():
 
 
 def moment(text):
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+    return datetime.fromisoformat(text)
 
 
 def simulate_since_last_slot(scheduler, schedule, now):

@@ -58,15 +58,9 @@ def test_sigterm_handler_of_the_application_is_left_alone(caplog):
     assert (signal.getsignal(signal.SIGTERM), caplog.text) == (own_handler, "")
 
 
-@pytest.mark.parametrize(
-    ("version", "forked_from_thread", "is_handled"),
-    [((3, 12), True, True), ((3, 13), False, True), ((3, 13), True, False)],
-)
-def test_sigterm_hands_runs_over_unless_python_would_not_call_the_handler(
-    monkeypatch, version, forked_from_thread, is_handled
-):
+@pytest.mark.parametrize(("forked_from_thread", "is_handled"), [(False, True), (True, False)])
+def test_sigterm_hands_runs_over_unless_python_would_not_call_the_handler(monkeypatch, forked_from_thread, is_handled):
     monkeypatch.setattr(signals, "atexit", mock.Mock())
-    monkeypatch.setattr(signals, "sys", SimpleNamespace(version_info=version))
     monkeypatch.setattr(signals, "was_forked_from_thread", lambda: forked_from_thread)
     signals.install_sigterm_handler()
     assert callable(signal.getsignal(signal.SIGTERM)) is is_handled

@@ -2,7 +2,7 @@
 
 import contextvars
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import pytest
@@ -58,7 +58,7 @@ def test_long_handlers_run_concurrently_after_short_ones():
         app.scheduler.add(lambda: None, Every(0.01), name="short")
         until(lambda: any(event.duration == 0 for event in app.named("success")), "a short run")
         app.scheduler.remove("short")
-        together = At(datetime.now(timezone.utc) + timedelta(milliseconds=200))
+        together = At(datetime.now(UTC) + timedelta(milliseconds=200))
         for number in range(3):
             app.scheduler.add(all_running.wait, together, name=f"long{number}", catch_up=60)
         all_running.wait()
@@ -127,7 +127,7 @@ def test_quick_runs_that_started_together_end_in_one_batch_to_a_distant_store(mo
         app.scheduler.handler("work")(lambda ctx, seconds: ctx.sleep(seconds))
         app.scheduler.enqueue("work", kwargs={"seconds": 0})
         app.wait("success")
-        now = At(datetime.now(timezone.utc))
+        now = At(datetime.now(UTC))
         app.scheduler.put_jobs(StoredJob(f"job{n}", "work", now, {"seconds": n % 3 / 200}) for n in range(6))
         app.wait("success", count=7)
     assert outcomes_per_batch == [1, 3, 3]

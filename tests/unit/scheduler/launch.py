@@ -1,10 +1,10 @@
 """An application with a one-off in code."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from leaselib import At, Scheduler
 
-START = datetime(2030, 1, 1, tzinfo=timezone.utc)
+START = datetime(2030, 1, 1, tzinfo=UTC)
 HOUR = timedelta(hours=1)
 FAR_AHEAD = At("2099-01-01T00:00Z")
 

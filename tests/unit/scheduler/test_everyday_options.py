@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial, wraps
 from types import SimpleNamespace
 from typing import Any
@@ -82,7 +82,7 @@ def test_new_schedules_run_with_their_arguments_in_the_scheduler_zone() -> None:
     scheduler.at("2200-01-02 10:00", name="at", args=["at"])(record)
     scheduler.cron(hour=11, end="2200-01-02", name="cron", kwargs={"label": "cron"})(record)
     scheduler.every(hours=7, start="2200-01-02 12:00", end="2200-01-02 19:00", name="every", args=["every"])(record)
-    with Simulation(scheduler, at=datetime(2200, 1, 2, tzinfo=timezone.utc)) as cluster:
+    with Simulation(scheduler, at=datetime(2200, 1, 2, tzinfo=UTC)) as cluster:
         cluster.advance(hours=50)
     assert runs == ["at 02 01:00", "cron 02 02:00", "every 02 03:00", "every 02 10:00"]
 

@@ -3,7 +3,7 @@
 import functools
 import pickle
 from copy import deepcopy
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from flask import Flask
@@ -12,7 +12,7 @@ from leaselib import ConfigurationError, RunContext, Scheduler
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 
-START = datetime(2030, 1, 1, tzinfo=timezone.utc)
+START = datetime(2030, 1, 1, tzinfo=UTC)
 HOUR = timedelta(hours=1)
 
 

@@ -3,7 +3,7 @@
 import contextlib
 import logging
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
@@ -16,7 +16,7 @@ from leaselib.testing._instance import NoJitter
 from tests.support.tiers import release_except
 from tests.support.waiting import until
 
-SLOT = datetime(2090, 1, 1, tzinfo=timezone.utc)
+SLOT = datetime(2090, 1, 1, tzinfo=UTC)
 DAILY = Every(days=1, start=SLOT)
 LEAD_S = 600
 

@@ -1,13 +1,13 @@
 """`ctx.previous` is the last successful run before the slot."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from leaselib import ConfigurationError, Scheduler, StoreError
 from leaselib.testing import FakeContext, Simulation
 
-START = datetime(2027, 1, 4, 0, 30, tzinfo=timezone.utc)
+START = datetime(2027, 1, 4, 0, 30, tzinfo=UTC)
 
 
 def hourly(handler, **options):

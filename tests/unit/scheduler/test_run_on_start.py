@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from random import Random
 from typing import Any
 
@@ -12,7 +12,7 @@ from leaselib import ConfigurationError, Every, RunContext, Scheduler
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 
-MIDNIGHT = datetime(2030, 1, 1, tzinfo=timezone.utc)
+MIDNIGHT = datetime(2030, 1, 1, tzinfo=UTC)
 NOON = MIDNIGHT + timedelta(hours=12)
 
 

@@ -1,7 +1,7 @@
 """A result that cannot be stored is reported once. The run succeeds, but the next cannot read that result."""
 
 import math
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -23,7 +23,7 @@ def warnings_in(caplog):
 @pytest.mark.parametrize(
     ("result", "explanation"),
     [
-        (datetime(2030, 1, 1, tzinfo=timezone.utc), "type datetime"),
+        (datetime(2030, 1, 1, tzinfo=UTC), "type datetime"),
         ({"file": Path("secret.csv")}, f"type {type(Path()).__name__}"),
         ({(1, 2): "secret"}, "not tuple"),
         ([math.nan], "float"),
@@ -120,6 +120,6 @@ def test_lost_result_survives_an_export_without_a_new_field(store):
 
 
 def test_fake_context_raises_for_a_result_that_could_not_be_stored():
-    ctx = FakeContext(previous=datetime(2001, 1, 1, tzinfo=timezone.utc), previous_result={"a set"})
+    ctx = FakeContext(previous=datetime(2001, 1, 1, tzinfo=UTC), previous_result={"a set"})
     with pytest.raises(ConfigurationError, match="could not be stored"):
         _ = ctx.previous.result

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from leaselib import At, ConfigurationError
 from leaselib.schedules import explain_schedule, parse_schedule
 
-WHEN = datetime(2030, 1, 31, 9, tzinfo=timezone.utc)
+WHEN = datetime(2030, 1, 31, 9, tzinfo=UTC)
 
 
 def test_at_has_exactly_one_slot() -> None:
@@ -44,7 +44,7 @@ def test_equal_times_have_one_description(schedule: At) -> None:
 
 @given(st.integers(-(6 * 10**13), 25 * 10**13))
 def test_description_round_trips(slot_ms: int) -> None:
-    schedule = At(datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=slot_ms))
+    schedule = At(datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=slot_ms))
     assert schedule.slot_ms == slot_ms
     assert parse_schedule(schedule.describe()) == schedule
 

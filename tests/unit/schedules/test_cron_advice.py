@@ -2,7 +2,7 @@
 
 import random
 import re
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 import pytest
@@ -13,8 +13,8 @@ from leaselib.schedules import schedule_warnings
 from tests.unit.schedules import cron_oracle
 
 ZONE = "Europe/Paris"
-SPRING = datetime(2040, 3, 24, tzinfo=timezone.utc)
-AUTUMN = datetime(2040, 10, 27, tzinfo=timezone.utc)
+SPRING = datetime(2040, 3, 24, tzinfo=UTC)
+AUTUMN = datetime(2040, 10, 27, tzinfo=UTC)
 """The days before the clocks change."""
 FIELD_LIMITS = [(0, 59), (0, 23), (1, 31), (1, 12), (0, 6)]
 
@@ -23,7 +23,7 @@ def slots(schedule, start, end):
     found = []
     slot_ms = int(start.timestamp() * 1000)
     while (slot_ms := schedule.next_ms(slot_ms)) <= end.timestamp() * 1000:
-        found.append(datetime.fromtimestamp(slot_ms / 1000, timezone.utc))
+        found.append(datetime.fromtimestamp(slot_ms / 1000, UTC))
     return found
 
 

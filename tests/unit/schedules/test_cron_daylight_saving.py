@@ -6,7 +6,7 @@ Expected slots are written as day of the month, local time and offset: `08T03:00
 from __future__ import annotations
 
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -14,7 +14,7 @@ import pytest
 from leaselib.schedules import Cron
 from tests.support.work import at_most_calls
 
-UTC = timezone.utc
+UTC = UTC
 
 # Zone, start of the window (exclusive), its length in hours, and for each expression all slots within it.
 TABLE: list[tuple[str, str, float, dict[str, str]]] = [
@@ -368,8 +368,7 @@ ROWS = [
 
 
 def utc(text: str) -> datetime:
-    """Parse an ISO time. Python 3.10 does not accept the Z suffix."""
-    instant = datetime.fromisoformat(text.replace("Z", "+00:00"))
+    instant = datetime.fromisoformat(text)
     assert instant.tzinfo is not None
     return instant
 

@@ -1,12 +1,12 @@
 """Searches across the ends of months, where versions of croniter differ."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from leaselib import Cron
 
-DAYS = [datetime(2026, 10, 1, tzinfo=timezone.utc) + timedelta(days=count) for count in range(700)]
+DAYS = [datetime(2026, 10, 1, tzinfo=UTC) + timedelta(days=count) for count in range(700)]
 
 
 @pytest.mark.parametrize("field", ["1", "2", "15", "28", "29", "30", "31", "L", "1,30", "1,11,21,31", "2,29", "30,L"])

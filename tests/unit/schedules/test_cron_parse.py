@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from hypothesis import given, seed
@@ -15,7 +15,7 @@ from leaselib.schedules._cron_parse import parse
 from tests.support.work import at_most_calls
 from tests.unit.schedules import cron_oracle
 
-UTC = timezone.utc
+UTC = UTC
 
 LAYOUT_HINT = (
     "Expected five fields (minute, hour, day of month, month, day of week), such as '0 6 * * *', six with seconds"

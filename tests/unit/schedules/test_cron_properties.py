@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import itertools
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -19,7 +19,7 @@ from leaselib.schedules import Cron
 from tests.unit.schedules import cron_oracle
 from tests.unit.schedules.cron_fields import field
 
-UTC = timezone.utc
+UTC = UTC
 
 # Zone and day of clock changes of every kind: of an hour at each time of night, of 15, 30 and 45 minutes, of two and
 # three hours, over the date line, over midnight, and a summer time of one week.

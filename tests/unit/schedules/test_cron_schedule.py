@@ -6,7 +6,7 @@ import copy
 import importlib.resources
 import pickle
 import threading
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -17,7 +17,7 @@ from leaselib.errors import ConfigurationError
 from leaselib.schedules import Cron, Every, Schedule, _cron_search, _zones
 from tests.support.work import at_most_calls
 
-UTC = timezone.utc
+UTC = UTC
 
 
 def utc(*parts: int) -> datetime:

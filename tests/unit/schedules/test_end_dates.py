@@ -1,6 +1,6 @@
 """An `end` that is a date includes that whole day."""
 
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -8,7 +8,7 @@ import pytest
 from leaselib import ConfigurationError, Cron, Every
 from leaselib.schedules import parse_schedule, schedule_warnings
 
-LATER = datetime(2090, 1, 1, tzinfo=timezone.utc)
+LATER = datetime(2090, 1, 1, tzinfo=UTC)
 
 
 @pytest.mark.parametrize("as_text", [False, True])
@@ -36,7 +36,7 @@ def test_last_slot_is_the_last_of_that_day(zone, day, as_text):
 
 def test_start_may_be_later_on_the_same_day():
     schedule = Every(hours=6, start="2040-12-31 09:00", end="2040-12-31", tz="UTC")
-    assert schedule.latest(LATER) == datetime(2040, 12, 31, 21, tzinfo=timezone.utc)
+    assert schedule.latest(LATER) == datetime(2040, 12, 31, 21, tzinfo=UTC)
     with pytest.raises(ConfigurationError, match="before start"):
         Every(hours=6, start="2041-01-01", end="2040-12-31", tz="UTC")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pickle
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -29,7 +29,7 @@ CLOCK_CHANGES = [
 
 
 def test_runs_keep_their_weekday_and_time_all_year() -> None:
-    slots = [PAYROLL.next(datetime(2000, 1, 1, tzinfo=timezone.utc))]
+    slots = [PAYROLL.next(datetime(2000, 1, 1, tzinfo=UTC))]
     while PAYROLL.next_ms(to_ms(slots[-1])) is not None:
         slots.append(PAYROLL.next(slots[-1]))
     assert slots == [(datetime(2040, 1, 2, 9, tzinfo=PARIS) + timedelta(weeks=2 * n)) for n in range(27)]
@@ -46,7 +46,7 @@ def test_daily_interval_agrees_with_cron(change: Any, days_before: int, quarters
     zone, local = change
     every = Every(days=1, start=local - timedelta(days=days_before), tz=zone, local_time=True)
     cron = Cron(hour=local.hour, minute=local.minute, tz=zone, start=every.start)
-    at_ms = to_ms(local.replace(tzinfo=timezone.utc)) + quarters * 900_000 + nudge_ms
+    at_ms = to_ms(local.replace(tzinfo=UTC)) + quarters * 900_000 + nudge_ms
     slot_ms = every.next_ms(at_ms)
     assert slot_ms is not None
     assert slot_ms == cron.next_ms(at_ms)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import calendar
 import re
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from itertools import product
 from typing import Any
 
@@ -115,12 +115,12 @@ def test_explanation_describes_exactly_the_slots(arguments: dict[str, Any], prob
     times = sorted(read_times(time_text))
     days = [FIRST_DAY + timedelta(days=n) for n in range(DAYS)]
     midnights = [
-        to_ms(datetime(day.year, day.month, day.day, tzinfo=timezone.utc))
+        to_ms(datetime(day.year, day.month, day.day, tzinfo=UTC))
         for day in days
         if not rest or is_described(rest[0], day)
     ]
 
-    at_ms = to_ms(datetime(FIRST_DAY.year, FIRST_DAY.month, FIRST_DAY.day, tzinfo=timezone.utc))
+    at_ms = to_ms(datetime(FIRST_DAY.year, FIRST_DAY.month, FIRST_DAY.day, tzinfo=UTC))
     end_ms = at_ms + DAYS * 86_400_000
     for midnight_ms in midnights:
         assert schedule.next_ms(at_ms - 1) == midnight_ms + times[0] * 1_000, text

@@ -2,7 +2,7 @@
 
 import enum
 from collections import Counter
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from uuid import UUID
 
 import pytest
@@ -10,7 +10,7 @@ import pytest
 from leaselib import ConfigurationError, Cron, Every, Scheduler
 from leaselib.schedules import parse_schedule, schedule_warnings
 
-NOON = datetime(2040, 6, 1, 12, tzinfo=timezone.utc)
+NOON = datetime(2040, 6, 1, 12, tzinfo=UTC)
 SHOP_ID = "12345678-1234-5678-1234-567812345678"
 Region = enum.Enum("Region", {"EUROPE": "eu"}, type=str)
 Plan = enum.Enum("Plan", {"PAID": 2}, type=int)

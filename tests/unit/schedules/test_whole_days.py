@@ -1,6 +1,6 @@
 """Which intervals keep their local time by default, and which count elapsed time."""
 
-from datetime import datetime, timedelta, timezone, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -10,7 +10,7 @@ from leaselib import Every, Scheduler
 from leaselib.schedules import parse_schedule, schedule_warnings
 
 PARIS = ZoneInfo("Europe/Paris")
-WINTER_AND_SUMMER = [datetime(2031, month, 1, tzinfo=timezone.utc) for month in (1, 7)]
+WINTER_AND_SUMMER = [datetime(2031, month, 1, tzinfo=UTC) for month in (1, 7)]
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,6 @@ from leaselib import ConfigurationError, LeaselibError
 from leaselib._subprocesses import call, child
 from leaselib._subprocesses.pickled_errors import pickle_error
 
-if sys.version_info < (3, 11):
-    from exceptiongroup import ExceptionGroup  # pytest depends on this backport.
-
 
 def read_job():
     return os.environ["LEASELIB_JOB"]

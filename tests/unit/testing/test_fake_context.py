@@ -1,6 +1,6 @@
 """FakeContext: calling one handler directly."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -16,7 +16,7 @@ def process_items(ctx):
 
 
 def test_records_checkpoints_finishes_and_sleeps():
-    ctx = FakeContext(resume=(1, 2), attempt=3, slot=datetime(2026, 7, 1, tzinfo=timezone.utc), tz="Europe/Paris")
+    ctx = FakeContext(resume=(1, 2), attempt=3, slot=datetime(2026, 7, 1, tzinfo=UTC), tz="Europe/Paris")
     assert isinstance(ctx, RunContext)
     assert (ctx.resume, ctx.attempt, ctx.reason, ctx.local_slot.hour) == ([1, 2], 3, "takeover", 2)
     ctx.check()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -16,7 +16,7 @@ from leaselib._util.timeparse import parse_time
 from leaselib.schedules._calendar import FIELDS
 from leaselib.schedules._typed import parse_interval
 
-NOW = datetime(2033, 5, 6, 12, tzinfo=timezone.utc)
+NOW = datetime(2033, 5, 6, 12, tzinfo=UTC)
 QUOTED = r"(?<!\w)'([^']+)'"
 WRITE = r"write ([\d.]*\d)(?: or ([\d.]*\d))?"
 AS_IN = r"as in '?([^'.]+?)'?\."

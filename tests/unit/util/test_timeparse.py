@@ -1,7 +1,7 @@
 """Parsing the times that operators type."""
 
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from hypothesis import given, seed
@@ -15,7 +15,7 @@ from leaselib._util.parsing import ParseError
 from leaselib._util.timeparse import parse_datetime, parse_time, to_datetime
 from tests.support.cli import HOSTILE_TEXT
 
-NOW = datetime(2026, 12, 22, 12, tzinfo=timezone.utc)
+NOW = datetime(2026, 12, 22, 12, tzinfo=UTC)
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def local_zone_is_paris(monkeypatch):
     ],
 )
 def test_time_is_local_unless_it_has_an_offset(text, utc):
-    assert parse_time(text, NOW) == datetime.fromisoformat(utc).replace(tzinfo=timezone.utc)
+    assert parse_time(text, NOW) == datetime.fromisoformat(utc).replace(tzinfo=UTC)
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,5 @@
 from collections.abc import Iterator
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from secrets import token_hex
 from unittest.mock import patch
 
@@ -65,7 +65,7 @@ def test_only_old_reminders_are_deleted() -> None:
 def test_report_is_sent_after_downtime() -> None:
     db.session.add(Reminder(id="1", text="Tea", sent_on=date(2026, 3, 1)))
     db.session.commit()
-    midnight = datetime(2026, 3, 2, tzinfo=timezone.utc)
+    midnight = datetime(2026, 3, 2, tzinfo=UTC)
     with patch("app.mail") as mail, Simulation(jobs.scheduler, "nightly-report", at=midnight) as simulation:
         simulation.kill()
         simulation.advance(hours=9)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 
@@ -29,8 +29,6 @@ SENTINEL_RETRY_INTERVAL_NS = 2_000_000_000
 
 Node = Address | None
 """A cluster node, or None for the topology's default server."""
-
-T = TypeVar("T")
 
 
 class Topology:
@@ -63,7 +61,7 @@ class Topology:
         others = [address for address in self._addresses if address != suspect]
         self._addresses = (*others, suspect)
 
-    def _discover(
+    def _discover[T](
         self, query: Callable[[NodeConnection, Deadline], T], options: Mapping[str, Any], deadline: Deadline
     ) -> tuple[T, NodeConnection]:
         """Run a query on each known address until it succeeds, and prefer that address afterwards.

@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 from contextlib import closing, contextmanager, suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -100,7 +100,7 @@ def test_command_hands_its_run_over_and_exits(project, command, unbuffered):
     project.environment["PYTHONUNBUFFERED"] = unbuffered
     with terminated_during_a_run(project, command) as process:
         wait_for_hand_over(project)
-        stopped = datetime.now(timezone.utc)
+        stopped = datetime.now(UTC)
         assert process.wait(20) == 1
     with closing(open_store(project.url)) as store:
         assert [run for run in store.runs("tick") if run.slot > stopped] == []

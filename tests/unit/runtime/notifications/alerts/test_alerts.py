@@ -4,7 +4,7 @@ import logging
 import os
 import subprocess
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest import mock
 
@@ -26,7 +26,7 @@ from leaselib.testing import Simulation
 from leaselib.testing._clock import VirtualClock
 from tests.support.waiting import until
 
-START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
+START = datetime(2026, 3, 1, 2, 59, tzinfo=UTC)
 
 
 class Inbox:

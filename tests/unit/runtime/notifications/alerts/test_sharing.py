@@ -4,7 +4,7 @@ import logging
 import re
 import shlex
 import threading
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -24,7 +24,7 @@ from tests.unit.runtime.notifications.alerts.alerts import look_for_unsent_alert
 
 pytestmark = pytest.mark.slow
 
-START = datetime(2026, 3, 1, 2, 59, tzinfo=timezone.utc)
+START = datetime(2026, 3, 1, 2, 59, tzinfo=UTC)
 
 
 class Site:
