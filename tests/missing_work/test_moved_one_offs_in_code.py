@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, Every, Scheduler
+from leaselib import At, Every, Schedule, Scheduler
 from leaselib._operations.selection import Selection
 from leaselib.testing import Simulation
 from tests.support.repairs import queue_missing
@@ -83,8 +83,23 @@ def test_cancel_withdraws_both_times(state):
     assert launch.successes == 0
 
 
-@pytest.mark.parametrize(("is_recurring_in_code", "is_cancelled"), [(False, False), (True, False), (True, True)])
-def test_queued_reruns_from_when_the_job_recurred_still_run(is_recurring_in_code, is_cancelled):
+RECURRING = Every(minutes=20)
+
+
+class Custom(Schedule):
+    """A schedule that cannot be read from its description."""
+
+    next_ms, latest_ms, count_ms = RECURRING.next_ms, RECURRING.latest_ms, RECURRING.count_ms
+
+    def describe(self):
+        return "custom"
+
+
+@pytest.mark.parametrize(
+    ("in_code", "is_cancelled"),
+    [(At("2026-01-01 00:01Z"), False), (RECURRING, False), (RECURRING, True), (Custom(), True)],
+)
+def test_queued_reruns_from_when_the_job_recurred_still_run(in_code, is_cancelled):
     scheduler, failed, succeeded = Scheduler("memory://"), set(), set()
     is_broken = False
 
@@ -93,11 +108,10 @@ def test_queued_reruns_from_when_the_job_recurred_still_run(is_recurring_in_code
         if is_broken:
             raise OSError
 
-    recurring = Every(minutes=20)
-    scheduler.add(report, recurring if is_recurring_in_code else At("2026-01-01 00:01Z"), name="report")
+    scheduler.add(report, in_code, name="report")
     with Simulation(scheduler, raise_errors=False) as simulation:
         simulation.advance(HOUR / 2)
-        scheduler.reschedule("report", recurring)
+        scheduler.reschedule("report", RECURRING)
         is_broken = True
         simulation.advance(HOUR)
         is_broken = False
