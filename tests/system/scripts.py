@@ -1,4 +1,4 @@
-"""Run short programs that start a scheduler, on this or another installed version of Python."""
+"""Run short programs that start a scheduler."""
 
 import contextlib
 import os

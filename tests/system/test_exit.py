@@ -1,4 +1,4 @@
-"""However a process ends, it exits promptly and hands its runs over, on every installed version of Python."""
+"""However a process ends, it exits promptly and hands its runs over."""
 
 import contextlib
 import functools

@@ -31,7 +31,7 @@ EXIT_GRACE_S = 4
 def exit_before_takeover() -> None:
     """Start a thread that ends the process if a cut-off handler outlasts its lease during Python's shutdown.
 
-    Call this right after `stop()`. An exit hook would be too late, because Python may refuse new threads by then.
+    Call this right after `stop()`.
     """
     if shutdown.cut_off_jobs() and threading.current_thread() is threading.main_thread():
         exiting = threading.Event()

@@ -249,8 +249,7 @@ def test_idle_transaction_timeout_frees_a_confirmed_run(server, store, slot, eff
 
 
 def test_connection_options_do_not_matter(server, operation):
-    cursor_class = getattr(psycopg, "RawCursor", psycopg.ClientCursor)  # RawCursor is new in psycopg 3.2.
-    for options in ({"row_factory": dict_row}, {"cursor_factory": cursor_class}, {"autocommit": True}):
+    for options in ({"row_factory": dict_row}, {"cursor_factory": psycopg.RawCursor}, {"autocommit": True}):
         with psycopg.connect(server.url(), **options) as connection, connection.transaction():
             assert operation(connection)
 

@@ -1,10 +1,8 @@
 """Keys, namespaces, trimming and malformed data."""
 
-import gc
 import json
 import secrets
 import tempfile
-import warnings
 from datetime import UTC, datetime
 from urllib.parse import quote
 
@@ -49,10 +47,7 @@ def test_unix_socket(connect):
         with RedisServer({"port": "0", "unixsocket": path}):
             store = connect(f"unix://{quote(path)}?db=2&namespace=n")
             exercise_store(store)
-        with warnings.catch_warnings():  # redis-py 5.0 does not close a Unix socket that fails to connect.
-            warnings.filterwarnings("ignore", "unclosed <socket", ResourceWarning)
-            assert_transient(store.ping)
-            gc.collect()
+        assert_transient(store.ping)
 
 
 def test_keys_have_no_ttl(server, store):

@@ -97,14 +97,14 @@ def test_handler_does_not_inherit_context_variables():
     assert run_once(lambda: request.get()).error.startswith("LookupError")
 
 
-def test_stop_gives_up_an_attempt_that_gets_no_thread_at_interpreter_shutdown(monkeypatch, caplog):
+def test_stop_gives_up_an_attempt_that_gets_no_thread(monkeypatch, caplog):
     with started(lease=3_000, heartbeat=600, catch_up=60, jitter=0) as app:
-        error = RuntimeError("can't create new thread at interpreter shutdown")
+        error = RuntimeError("can't start new thread")
         monkeypatch.setattr(app.engine._group, "spawn", mock.Mock(side_effect=error))
         app.scheduler.add(print, At(app.scheduler.store.now()), name="job")
         until(app.engine.attempts)
         assert app.scheduler.stop()
-    assert "Keep the main thread alive" in caplog.text
+    assert "Lower max_workers" in caplog.text
 
 
 def pretend_round_trips(monkeypatch, round_trip_ms):

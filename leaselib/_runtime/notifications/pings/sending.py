@@ -64,8 +64,7 @@ class Pings:
             if url_event == event:
                 sender.put(QueuedPing(job=job, slot_ms=slot_ms, event=event, url=url, templates=urls, handler=handler))
             else:
-                # Start the thread for the run's other pings now. The run may end during interpreter shutdown, when
-                # threads can no longer be started.
+                # Start the thread for the run's other pings now, so that a failure to start it shows early.
                 sender.wake()
             self.spawn_error = sender.spawn_error or self.spawn_error
 
