@@ -19,7 +19,7 @@ def test_slow_store_only_delays_work(seed):
 @pytest.mark.release
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
-    [("memory", 7_002, 13), ("sqlite", 7_030, 1), ("redis", 7_021, 1), ("postgres", 7_022, 1)],
+    [("memory", 7_002, 13), ("memory", 7_107, 1), ("sqlite", 7_030, 1), ("redis", 7_021, 1), ("postgres", 7_022, 1)],
 )
 def test_slow_store_only_delays_work_on_more_days(backend, first, count, new_store, effort):
     assert_days_pass(backend, range(first, first + count * effort), new_store)
@@ -30,7 +30,7 @@ def test_slow_store_only_delays_work_on_more_days(backend, first, count, new_sto
     ("seed", "pattern"),
     [
         pytest.param(7_030, r"L27: .* of export:\d had no runner", id="slow replies hide a dead run"),
-        pytest.param(7_020, r"L27: .* of export:\d had no runner", id="repeated pauses hide a dead run"),
+        pytest.param(7_107, r"L27: .* of export:\d had no runner", id="repeated pauses hide a dead run"),
         pytest.param(7_006, r"L28: tick was due .* did not start", id="slow search stops all jobs"),
         pytest.param(7_006, r"L29: .* although the store answered", id="slow search counts as an outage"),
         pytest.param(7_000, r"L29: 'broken failed .* was sent \d+ times", id="alerts ignore their hourly limit"),
