@@ -4,7 +4,7 @@ import pytest
 
 from leaselib import Every
 from leaselib._leases.records import IMPORT_RUNNER, PastAttempt
-from leaselib._missing import backlog, displaced
+from leaselib._missing import backlog, displaced, lost_overlaps
 from leaselib._missing.settling import Skipped, settle_lost_overlap
 from leaselib._util.clock import from_ms
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run
@@ -32,6 +32,13 @@ def test_attempt_that_is_not_on_record_displaces_no_slot(past, slot_ms):
 def test_takeover_displaces_one_slot_only_if_another_was_lost_while_the_run_was_dead(record, lost_minute, slots_ms):
     state = job(record, since=0, lost=[lost(lost_minute, lost_minute)])
     assert displaced.slots_of_unfinished_runs(state, MINUTELY) == slots_ms
+
+
+@pytest.mark.parametrize(("rerun_of", "is_lost"), [(0, True), (None, False)], ids=["rerun", "scheduled run"])
+def test_slot_that_came_due_just_before_a_takeover_is_lost_only_behind_a_requested_run(rerun_of, is_lost):
+    record = run(M, "running", rerun_of, attempt=2, started_ms=3 * M + 5, past=(FIRST_ATTEMPT,))
+    state = job(record, since=0, skipped=[3 * M, "overlap", 1], due=4 * M)
+    assert lost_overlaps.unlisted_slot_ms(state, MINUTELY, None) == (3 * M if is_lost else None)
 
 
 def test_rerun_after_the_last_slot_displaces_nothing():
