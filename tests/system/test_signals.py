@@ -146,7 +146,7 @@ def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
     """
     outcome = run_script(tmp_path, setup, "start_work(); send_sigterm(); os._exit(3)")
     assert outcome == Outcome(status=3, output="", runs=["running"])
-    assert (tmp_path / "trace").read_text()
+    assert (tmp_path / "trace").read_bytes()  # It has the name of the thread.
 
 
 @pytest.mark.slow

@@ -107,9 +107,9 @@ def test_due_work_runs_or_is_accounted_for_on_more_days(backend, first, count, n
     ("seed", "pattern"),
     [
         pytest.param(2_028, r"S42: the UpdateJobMetadata .* as overlap", id="freeze during a run hides lost slots"),
-        pytest.param(2_002, r"S42: the ClaimRequest .* as overlap", id="outage during a run hides lost slots"),
+        pytest.param(2_164, r"S42: the ClaimRequest .* as overlap", id="outage during a run hides lost slots"),
         pytest.param(2_024, r"S44: .* ran again .* for rerun_latest", id="repaired failure is rerun after trimming"),
-        pytest.param(2_022, r"S44: .* ran again .* for rerun --lost", id="repaired slot is lost again after an import"),
+        pytest.param(2_021, r"S44: .* ran again .* for rerun --lost", id="repaired slot is lost again after an import"),
         pytest.param(2_031, r"S44: .* ran twice at once", id="two callers rerun one slot"),
         pytest.param(2_013, r"S42: .* of new as superseded", id="rerun supersedes the first catch-up"),
     ],
