@@ -6,7 +6,8 @@ from leaselib import At, Every, overview
 from leaselib._leases.metadata import MAX_MISSING_RANGES
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
 from leaselib._missing import edits
-from leaselib._operations.storage import walk_index
+from leaselib._operations.repair.execution import PlannedRepair
+from leaselib._operations.storage import read_state, walk_index
 from leaselib._reports.gaps import find_gaps
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import MINUTE_MS
@@ -178,3 +179,22 @@ def test_copies_take_no_room_from_lost_slots():
     assert len(view.lost) == lost_count + 1
     assert list(map(to_ms, view.failed_slots)) == failed_slots
     assert first.warnings == second.warnings == []
+
+
+def test_repair_keeps_a_failure_that_leaves_the_history_between_its_two_reads(monkeypatch):
+    job = Incident("code", 0, broken=range(2, 14), history_size=10)
+    job.world.advance(slot(3) + 10_000 - job.world.now_ms)
+    earlier = read_state(job.store._bind(1), "job", counted=1)
+    job.world.advance(20 * MINUTE_MS)
+    assert slot(2) in earlier.facts.failure_slots
+    assert job.store.get("job", from_ms(slot(2))) is None
+
+    advance_job, stale_states = PlannedRepair._advance_job, [earlier]
+
+    def advance_with_stale_state(repair, fleet, is_last, state, now_ms):
+        return advance_job(repair, fleet, is_last, stale_states.pop() if stale_states else state, now_ms)
+
+    monkeypatch.setattr(PlannedRepair, "_advance_job", advance_with_stale_state)
+    job.broken.clear()
+    assert job.follow() == (12, 0)
+    assert job.reruns == list(range(2, 14))
