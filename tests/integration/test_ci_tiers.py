@@ -36,9 +36,10 @@ def collect(arguments):
     return [line for line in output.splitlines() if line.startswith("tests/") and "::" in line]
 
 
-def cases_run_by(file):
+def cases_run_by(file, containing=""):
     """Return the cases that the pytest commands in a script, or in the README, select."""
     commands = re.findall(r'bin/pytest"? -n \S+(.*?)(?: ;;)?$', (PROJECT_ROOT / file).read_text("utf-8"), re.MULTILINE)
+    commands = [arguments for arguments in commands if containing in arguments]
     assert commands, f"{file} has no pytest command."
     return [case for arguments in commands for case in collect(shlex.split(arguments))]
 
@@ -57,7 +58,7 @@ def subjects_of(cases):
 @pytest.mark.release
 def test_each_case_runs_in_one_tier_and_each_store_or_framework_test_on_each_commit():
     on_each_commit = cases_run_by("README.md") + cases_run_by(".ci/run")
-    before_a_release = cases_run_by(".ci/release")
+    before_a_release = cases_run_by(".ci/release", "-m release")  # Its other stages repeat tests.
     everything = collect(["--release"])
 
     runs = Counter(on_each_commit + before_a_release)
