@@ -116,7 +116,8 @@ time_t time(time_t *out) {
 
 /* Some builds of Python wait for a lock until a time of day, which the kernel compares with the real date. */
 int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline) {
-    struct timespec real_deadline = {deadline->tv_sec - date_shift_s, deadline->tv_nsec};
+    time_t shift_s = date_shift_s + (settings == NULL ? 0 : settings->step_ms / 1000);
+    struct timespec real_deadline = {deadline->tv_sec - shift_s, deadline->tv_nsec};
     int (*real_wait)(sem_t *, const struct timespec *) = dlsym(RTLD_NEXT, "sem_timedwait");
     return real_wait(semaphore, &real_deadline);
 }

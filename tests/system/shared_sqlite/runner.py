@@ -9,12 +9,15 @@ import time
 from collections import Counter
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from leaselib import StoreError, open_store
 from tests.support.programs import PROJECT_ROOT
 from tests.support.waiting import until
 from tests.system.shared_sqlite import program
 
+SYSTEM_SQLITE = str(next(Path("/usr/lib").glob("*/libsqlite3.so.0"), ""))
+"""The stress prefers this library. The newer one of some Python builds survives the stress without leaselib's help."""
 WRITERS = INSTANCES = 3
 PAUSE_S = 0.03
 MAX_STALL_S = 15
@@ -79,7 +82,7 @@ def stress(folder, seconds, package=PROJECT_ROOT, pause_s=PAUSE_S, side_files=Fa
 
         def launch(*arguments):
             command = [sys.executable, program.__file__, *arguments]
-            environment = {**os.environ, "PYTHONPATH": str(package)}
+            environment = {**os.environ, "PYTHONPATH": str(package), "LD_PRELOAD": SYSTEM_SQLITE}
             process = stack.enter_context(subprocess.Popen(command, cwd=folder, env=environment, stderr=log))
             stack.callback(process.kill)
             return process
@@ -95,7 +98,7 @@ def stress(folder, seconds, package=PROJECT_ROOT, pause_s=PAUSE_S, side_files=Fa
     integrity = query(folder, "PRAGMA integrity_check")
     report = Report(
         {
-            "SQLite": sqlite3.sqlite_version,
+            "SQLite": SYSTEM_SQLITE or sqlite3.sqlite_version,
             "CPU seconds": round(children_cpu_s() - cpu_before_s),
             "committed rows": len(orders),
             "runs": len(ticks),
