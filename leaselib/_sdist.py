@@ -11,7 +11,7 @@ from setuptools.command.egg_info import egg_info
 from setuptools.command.sdist import sdist
 
 MANIFEST = (
-    "include CHANGELOG.md .pre-commit-config.yaml",
+    "include CHANGELOG.md .pre-commit-config.yaml .python-version",
     "graft .ci",
     "graft benchmarks",
     "graft leaselib/docs",
