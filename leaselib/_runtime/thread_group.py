@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from leaselib._runtime.settings import RuntimeSettings
-from leaselib._util import clock, threads
+from leaselib._util import clock, threads, waits
 from leaselib._util.logs import get_logger
 
 _log = get_logger("leaselib.engine")
@@ -29,7 +29,7 @@ class ThreadGroup:
 
     def __init__(self, settings: RuntimeSettings) -> None:
         self.settings = settings
-        self.lock = settings.lock_factory()
+        self.lock = threading.RLock()
         self.unlocked = threads.Unlocked(self.lock)
         self.changed = self.new_condition()
         self.internal_errors = 0
@@ -40,7 +40,7 @@ class ThreadGroup:
 
     def new_condition(self) -> threading.Condition:
         """Create a condition on the engine lock."""
-        return self.settings.condition_factory(self.lock)
+        return waits.Condition(self.lock)
 
     def wait_for(self, predicate: Callable[[], bool], deadline_ms: int) -> bool:
         """Wait on `changed` until the predicate is true or the deadline passes. The caller holds the lock."""

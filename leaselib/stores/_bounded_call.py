@@ -6,10 +6,9 @@ from __future__ import annotations
 # forked during that import would inherit the import's lock, and hang when it needs the codec.
 import encodings.idna  # noqa: F401
 import os
-import threading
 from collections.abc import Callable
 
-from leaselib._util import clock, threads
+from leaselib._util import clock, threads, waits
 from leaselib.stores._connection import Deadline
 
 MAX_RESULT_AGE_MS = 60_000
@@ -48,7 +47,7 @@ class Call[T]:
     result: T
 
     def __init__(self, thread_name: str, function: Callable[[], T]) -> None:
-        self.done = threading.Event()
+        self.done = waits.Event()
         self.error: BaseException | None = None
         self.timed_out = False  # Whether a caller has given up waiting for it.
         self._function = function

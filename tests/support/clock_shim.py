@@ -32,6 +32,7 @@ DATE_SHIFT_VARIABLE = "LEASELIB_TEST_DATE_SHIFT"
 SOURCE = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <semaphore.h>
 #include <stddef.h>
@@ -114,12 +115,24 @@ time_t time(time_t *out) {
     return now.tv_sec;
 }
 
-/* Some builds of Python wait for a lock until a time of day, which the kernel compares with the real date. */
+static long double seconds_on(int (*read_clock)(clockid_t, struct timespec *)) {
+    struct timespec now;
+    read_clock(CLOCK_REALTIME, &now);
+    return now.tv_sec + now.tv_nsec / 1e9L;
+}
+
+/* Some builds of Python wait for a lock until a time of day. As in the kernel, a step moves the end of such a wait.
+   So if the clock can be stepped, the wait consists of short ones, and reads the clock before each. */
 int sem_timedwait(sem_t *restrict semaphore, const struct timespec *restrict deadline) {
-    time_t shift_s = date_shift_s + (settings == NULL ? 0 : settings->step_ms / 1000);
-    struct timespec real_deadline = {deadline->tv_sec - shift_s, deadline->tv_nsec};
     int (*real_wait)(sem_t *, const struct timespec *) = dlsym(RTLD_NEXT, "sem_timedwait");
-    return real_wait(semaphore, &real_deadline);
+    for (;;) {
+        long double left_s = deadline->tv_sec + deadline->tv_nsec / 1e9L - seconds_on(clock_gettime);
+        int is_last = settings == NULL || left_s <= 0.05L;
+        long double end_s = seconds_on(read_real_clock) + (left_s < 0 ? 0 : is_last ? left_s : 0.025L);
+        struct timespec end = {(time_t)end_s, (long)((end_s - (time_t)end_s) * 1e9L)};
+        int failed = real_wait(semaphore, &end);
+        if (!failed || errno != ETIMEDOUT || is_last) return failed;
+    }
 }
 """
 

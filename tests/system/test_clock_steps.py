@@ -1,5 +1,8 @@
-"""The system clock jumps while instances run on SQLite, which uses it as the store clock."""
+"""The system clock jumps while instances run. SQLite uses it as the store clock."""
 
+import os
+import subprocess
+import sys
 import time
 
 import psutil
@@ -8,6 +11,8 @@ import pytest
 from tests.support.clock_shim import SteppedClock
 from tests.support.cluster import LEASE_S, SLACK_S, assert_all_started, assert_started_once, due_in, slots_between
 from tests.support.deadlines import deadline
+from tests.support.programs import PROJECT_ROOT
+from tests.system.clock_step_program import SCENARIOS
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -108,3 +113,11 @@ def test_backward_step_does_not_postpone_a_takeover(cluster, clock):
         assert takeover["t"] - killed_at < 2 * LEASE_S + 1 + SLACK_S
     cluster.unblock("work")
     cluster.wait_event("success")
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_backward_step_of_an_instances_own_clock_prolongs_no_wait(scenario, cluster_url, clock, tmp_path):
+    command = [sys.executable, "-m", "tests.system.clock_step_program", scenario, cluster_url]
+    environment = {**os.environ, **clock.environment, "PYTHONPATH": str(PROJECT_ROOT)}
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=30)
+    assert result.returncode == 0, result.stderr

@@ -6,8 +6,7 @@ import threading
 from abc import ABC, abstractmethod
 from contextlib import suppress
 
-from leaselib._runtime.notifications.settings import NotificationSettings
-from leaselib._util import threads
+from leaselib._util import threads, waits
 
 
 class Consumer[Item](ABC):
@@ -19,10 +18,10 @@ class Consumer[Item](ABC):
         spawn_error: Why the thread could not be started. The items stay queued, and `wake` tries again.
     """
 
-    def __init__(self, name: str, settings: NotificationSettings, changed: threading.Condition | None = None) -> None:
+    def __init__(self, name: str, changed: threading.Condition | None = None) -> None:
         self.spawn_error: str | None = None
         self._name = name
-        self._changed = changed or settings.condition_factory(settings.lock_factory())
+        self._changed = changed or waits.Condition()
         self._thread: threading.Thread | None = None
         self._closed = False
 

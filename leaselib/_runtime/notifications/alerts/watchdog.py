@@ -6,7 +6,6 @@ this instance's alerts.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -14,7 +13,7 @@ from functools import partial
 from leaselib._config.callables import describe
 from leaselib._hosts.isolation import close_connections
 from leaselib._runtime.notifications.listeners import AlertFunction
-from leaselib._util import threads
+from leaselib._util import threads, waits
 from leaselib._util.logs import get_logger
 
 STUCK_AFTER_S = 30
@@ -35,7 +34,7 @@ class Watchdog:
     @contextmanager
     def watch(self, function: AlertFunction) -> Iterator[None]:
         """Log an error if the block, which calls the function, takes too long."""
-        has_ended = threading.Event()
+        has_ended = waits.Event()
         with suppress(RuntimeError):  # If no thread can be started, send the alert without watching it.
             threads.spawn("alert-watchdog", partial(_report_if_stuck, function, has_ended))
         self.function = function
@@ -46,7 +45,7 @@ class Watchdog:
             has_ended.set()
 
 
-def _report_if_stuck(function: AlertFunction, has_ended: threading.Event) -> None:
+def _report_if_stuck(function: AlertFunction, has_ended: waits.Event) -> None:
     if has_ended.wait(STUCK_AFTER_S):
         return
     _log.error(

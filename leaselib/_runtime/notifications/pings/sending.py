@@ -96,7 +96,7 @@ class HostSender(Consumer[QueuedPing]):
     """Sends the pings for one host. Thread-safe. The base class's thread calls `_take` and `_consume` in a loop."""
 
     def __init__(self, host: str, settings: NotificationSettings) -> None:
-        super().__init__("pings", settings)
+        super().__init__("pings")
         self._host = host
         self._settings = settings
         self._backlog = PingQueue(QUEUE_SIZE)
