@@ -89,7 +89,9 @@ def export_lines(store: BoundStore, result: ExportResult) -> Iterator[Line]:
                 # run, so the new store would otherwise list them as missing.
                 review = read_review(store, doubt.without_hold(state))
                 portable = _with_hold(review.portable_state(), pauses, now_ms)
-                job = job_item(portable, now_ms, [*review.failures, *_older_runs(store, state)])
+                # The review may have read the job again, and found a newer run. That read counts only one run.
+                older_runs = _older_runs(store, review.state._replace(counts=state.counts))
+                job = job_item(portable, now_ms, [*review.failures, *older_runs])
             except StoreError as error:
                 if error.job is None:
                     raise

@@ -4,9 +4,12 @@ import pytest
 
 from leaselib import At, Every, overview
 from leaselib._leases.metadata import MAX_MISSING_RANGES
-from leaselib._leases.requests import FindJobs, UpdateJobMetadata
+from leaselib._leases.requests import FindJobs, GetRun, UpdateJobMetadata
 from leaselib._missing import edits
 from leaselib._operations.repair.execution import PlannedRepair
+from leaselib._operations.repair.plan import plan_repair
+from leaselib._operations.reviews import read_review
+from leaselib._operations.selection import Selection
 from leaselib._operations.storage import read_state, walk_index
 from leaselib._reports.gaps import find_gaps
 from leaselib._util.clock import from_ms, to_ms
@@ -14,6 +17,7 @@ from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import Delivery, Work, World
 from tests.support.incidents import Incident, lost, slot, start
 from tests.support.stored_runs import state_of
+from tests.support.transfer import export, load
 
 
 def is_indexed(world):
@@ -198,3 +202,48 @@ def test_repair_keeps_a_failure_that_leaves_the_history_between_its_two_reads(mo
     job.broken.clear()
     assert job.follow() == (12, 0)
     assert job.reruns == list(range(2, 14))
+
+
+FAILED_NUMBERS = [*range(2, 11), 12, 13, 14]
+
+
+def job_whose_oldest_failure_leaves_before_it_is_read(monkeypatch):
+    """Return a job that has just succeeded at slot 11. It runs until slot 14 just before the next read of a run."""
+    job = Incident("code", 0, broken=FAILED_NUMBERS, history_size=10)
+    job.world.advance(slot(12) - 1_000 - job.world.now_ms)
+    bound_store = type(job.store._bind(1))
+    send_batch = bound_store.send_batch
+
+    def send_late(store, requests):
+        if any(isinstance(request, GetRun) for request in requests):
+            monkeypatch.undo()
+            job.world.advance(2 * MINUTE_MS + 3_000)
+            assert job.world.run(slot(2)) is None
+        return send_batch(store, requests)
+
+    monkeypatch.setattr(bound_store, "send_batch", send_late)
+    return job
+
+
+def test_plan_keeps_a_failure_that_leaves_the_history_between_its_two_reads(monkeypatch):
+    job = job_whose_oldest_failure_leaves_before_it_is_read(monkeypatch)
+    (plan,) = plan_repair(job.store._bind(1), Selection(state="missing")).jobs
+    assert list(plan.slots_to_rerun()) == list(map(slot, FAILED_NUMBERS))
+    assert plan.left_out == []
+
+
+def test_export_keeps_a_failure_that_leaves_the_history_between_its_two_reads(monkeypatch):
+    job = job_whose_oldest_failure_leaves_before_it_is_read(monkeypatch)
+    text = export(job.store)
+    job.instance.kill()
+    job.world.reset_store()
+    load(job.store, text)
+    assert list(map(to_ms, job.view.failed_slots)) == list(map(slot, FAILED_NUMBERS))
+    assert job.world.run(slot(11)).status == "success"  # The next run needs it for `ctx.previous`.
+
+
+def test_review_does_not_read_the_job_again_if_it_finds_every_failure(monkeypatch):
+    store = site_with_failures(2, 3).store._bind(1)
+    state = read_state(store, "job", counted=1)
+    monkeypatch.setattr(type(store), "job_states", lambda *_: pytest.fail("The job was read again."))
+    assert len(read_review(store, state).failures) == 2
