@@ -4,7 +4,8 @@ A *bulk* pause is a pause of all jobs, and a job's *own* pause is any other. The
 only one of them. The key `paused` holds the one that ends last. If that is the bulk pause, the key `bulk_pause` keeps
 the own pause. Otherwise only the hold keeps the bulk pause, so a plan that can shorten the own pause is given `bulk`.
 
-During a bulk pause, a new own pause changes only `bulk_pause`. So a plan that keeps or ends it guards that key too.
+During a bulk pause, a new own pause changes only `bulk_pause`. So a plan that keeps or ends the own pause guards
+that key too.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ EXIT_GRACE_S = 4
 def exit_before_takeover() -> None:
     """Start a thread that ends the process if a cut-off handler outlasts its lease during Python's shutdown.
 
-    Call this right after `stop()`.
+    Call this right after `stop()`. An `atexit` hook would be too late, because Python waits for the threads first.
     """
     if shutdown.cut_off_jobs() and threading.current_thread() is threading.main_thread():
         exiting = threading.Event()
