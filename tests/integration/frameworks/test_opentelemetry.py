@@ -198,8 +198,6 @@ def test_broken_exception_class_is_not_replaced(exporter, method):
     (attempt,) = exporter.get_finished_spans()
     assert attempt.status.description.startswith("BrokenError")
     (event,) = attempt.events
-    if event.attributes["exception.stacktrace"] == "Exception occurred on stacktrace formatting":
-        pytest.skip("This old OpenTelemetry SDK replaces a traceback that it cannot format.")
     assert "in work" in event.attributes["exception.stacktrace"]
 
 
