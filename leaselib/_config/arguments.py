@@ -47,7 +47,7 @@ def _measure(value: object, path: str, depth: int, size: int) -> int:
             if not isinstance(key, str):
                 raise ConfigurationError(f"{path:.200} has a key of type {type(key).__name__}. JSON keys must be str.")
             size = _measure(item, f"{path}[{key[:50]!r}]", depth + 1, size + len(key))
-    elif isinstance(value, list | tuple):
+    elif isinstance(value, (list, tuple)):
         for index, item in enumerate(value):
             size = _measure(item, f"{path}[{index}]", depth + 1, size)
     else:
@@ -56,7 +56,12 @@ def _measure(value: object, path: str, depth: int, size: int) -> int:
 
 
 def _check_scalar(value: object, path: str) -> None:
-    if value is not None and not isinstance(value, str | int | float):
+    fits_json = True
+    if isinstance(value, int):
+        fits_json = value.bit_length() <= _MAX_INTEGER_BITS
+    elif isinstance(value, float):
+        fits_json = math.isfinite(value)
+    elif value is not None and not isinstance(value, str):
         try:
             as_text(value)
         except TypeError:
@@ -67,8 +72,7 @@ def _check_scalar(value: object, path: str) -> None:
             ) from None
         except ValueError as error:
             raise ConfigurationError(f"{path:.200} {error}. Pass it as a string.") from None
-    is_too_large = isinstance(value, int) and value.bit_length() > _MAX_INTEGER_BITS
-    if is_too_large or (isinstance(value, float) and not math.isfinite(value)):
+    if not fits_json:
         raise ConfigurationError(f"{path:.200} is a number that JSON cannot hold. Pass it as a string.")
 
 

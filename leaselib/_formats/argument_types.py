@@ -27,15 +27,16 @@ def split_types(value: Any) -> tuple[Any, Any]:
     """Return a value as JSON, and the types of its parts, which are None if it was JSON already."""
     if isinstance(value, _JSON_SCALARS):
         return value, None
-    if not isinstance(value, dict | list | tuple):
+    is_dict = isinstance(value, dict)
+    if not is_dict and not isinstance(value, (list, tuple)):
         return as_text(value)
     plain, types = {}, {}
     # Read a dict through `items()`, as `json` does. `dict()` would copy the inner lists of Django's `QueryDict`.
-    for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+    for key, item in value.items() if is_dict else enumerate(value):
         plain[key], item_types = split_types(item)
         if item_types:
             types[key if isinstance(key, str) else str(key)] = item_types
-    return plain if isinstance(value, dict) else list(plain.values()), types or None
+    return plain if is_dict else list(plain.values()), types or None
 
 
 def restore_types(plain: Any, types: Any) -> Any:

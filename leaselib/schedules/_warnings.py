@@ -24,9 +24,11 @@ _TIME_FIELD_SIZES = {"second": 60, "minute": 60, "hour": 24}
 
 def schedule_warnings(schedule: Schedule) -> list[str]:
     """Return a message for each likely mistake in a schedule. The schedule keeps its meaning."""
+    if isinstance(schedule, (At, Every)):
+        return list(schedule._warnings)
     if isinstance(schedule, Cron):
         return [*schedule._warnings, *_expression_warnings(schedule), *_short_month_warnings(schedule)]
-    return list(schedule._warnings) if isinstance(schedule, At | Every) else []
+    return []
 
 
 def _expression_warnings(schedule: Cron) -> list[str]:
