@@ -1,6 +1,6 @@
 """Timed waits that end on time even if the machine's clock is set back.
 
-A build of Python without `sem_clockwait`, such as conda-forge's or Alpine's, waits for a lock until a time of day. If
+A build of Python without `sem_clockwait`, such as conda-forge's, waits for a lock until a time of day. If
 the clock is set back by a minute, each wait that is in progress lasts a minute longer. A runner would then miss its
 heartbeats, and another instance would repeat its run.
 
@@ -14,7 +14,9 @@ import select
 import sys
 import sysconfig
 import threading
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -76,34 +78,37 @@ class Event:
 
 
 class Waker:
-    """A thread that ends this process's overdue waits. On a Python whose waits ignore the time of day, it does nothing.
+    """A thread that ends this process's overdue waits. It starts only on Linux, and only if this Python needs it.
 
-    The thread itself must not wait for a lock with a timeout. So it polls a file descriptor, to which `stop` writes.
+    The thread cannot sleep on a lock, for the very reason that it exists. So it polls the descriptor of a timer, which
+    `stop` fires. The application may close that descriptor and reuse its number, but unlike a write to a pipe, the
+    calls for a timer then fail without harming the other file.
     """
 
     def __init__(self) -> None:
-        self._stop_fd: int | None = None
+        self._timer: int | None = None
 
     def start(self, spawn: Callable[[str, Callable[[], None]], object]) -> None:
         """Start the thread with a function like `threads.spawn`, or raise RuntimeError."""
         if sys.platform != "linux" or not _locks_wait_by_time_of_day():
             return
         try:
-            stop_fd = os.eventfd(0)
+            timer = os.timerfd_create(time.CLOCK_MONOTONIC)
         except OSError as error:
             raise RuntimeError(f"can't open a file descriptor for a new thread: {error}") from error
         try:
-            spawn("waker", partial(_wake_until_readable, stop_fd))
+            spawn("waker", partial(_wake_until_fired, timer))
         except RuntimeError:
-            os.close(stop_fd)
+            os.close(timer)
             raise
-        self._stop_fd = stop_fd
+        self._timer = timer
 
     def stop(self) -> None:
-        """Make the thread exit."""
-        stop_fd, self._stop_fd = self._stop_fd, None
-        if sys.platform == "linux" and stop_fd is not None:
-            os.eventfd_write(stop_fd, 1)
+        """Make the thread exit, if it is running."""
+        timer, self._timer = self._timer, None
+        if timer is not None:
+            with suppress(OSError):  # The application has closed the descriptor, which also ends the thread.
+                os.timerfd_settime_ns(timer, initial=1)
 
 
 def _locks_wait_by_time_of_day() -> bool:
@@ -111,18 +116,22 @@ def _locks_wait_by_time_of_day() -> bool:
     return has_native_locks and not sysconfig.get_config_var("HAVE_SEM_CLOCKWAIT")
 
 
-def _wake_until_readable(stop_fd: int) -> None:
+def _wake_until_fired(timer: int) -> None:
     poller = select.poll()
-    poller.register(stop_fd, select.POLLIN)
+    poller.register(timer, select.POLLIN)
     while not poller.poll(CHECK_INTERVAL_MS):
         _wake_overdue_waits()
-    os.close(stop_fd)
+    with suppress(OSError):
+        os.timerfd_gettime(timer)  # This raises if the descriptor is no longer a timer.
+        os.close(timer)
 
 
 def _wake_overdue_waits() -> None:
     now_ns = clock.SYSTEM.boot_ns()
     for wait in _waits.copy().values():
-        # A fork inherits its parent's waits without their threads, and their locks may be held forever.
-        if wait.end_ns <= now_ns and wait.pid == os.getpid():
-            with wait.condition:
-                wait.condition.notify_all()
+        # A fork inherits its parent's waits without their threads.
+        is_overdue = wait.end_ns <= now_ns and wait.pid == os.getpid()
+        # Limit the wait for the lock, so that a stalled scheduler does not hold up another.
+        if is_overdue and wait.condition.acquire(timeout=CHECK_INTERVAL_MS / 1000):
+            wait.condition.notify_all()
+            wait.condition.release()

@@ -2,18 +2,22 @@
 
     python -m tests.system.clock_step_program SCENARIO STORE_URL
 
-The process must run under a `SteppedClock`. Its main thread only sleeps, because a step cannot prolong that.
+The process must run under a `SteppedClock`. It polls with `time.sleep`, which a step cannot prolong.
 """
 
 import os
 import signal
 import struct
 import sys
+import threading
 import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from leaselib import Scheduler
 
+POOL = ThreadPoolExecutor()
 LEASE_S = 2
 SETTLE_S = 0.5
 """The step affects only waits that have begun, so it comes midway between the first two heartbeats."""
@@ -24,8 +28,8 @@ def until(condition):
         time.sleep(0.01)
 
 
-def set_clock_back():
-    time.sleep(SETTLE_S)
+def set_clock_back(after_s=SETTLE_S):
+    time.sleep(after_s)
     with open(os.environ["LEASELIB_TEST_CLOCK"], "r+b") as file:
         file.write(struct.pack("=q", -3_600_000))
 
@@ -86,6 +90,22 @@ def stop_timeout(scheduler):
     assert not scheduler.stop(1)
 
 
+def exit_beside_a_pool(scheduler):
+    """Exit with a cut-off handler. The exit waits briefly for its outcome, because it might have used the pool."""
+
+    def is_waiting():
+        stack = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident])
+        return any(frame.name == "await_late_outcomes" for frame in stack)
+
+    def step_during_that_wait():
+        until(is_waiting)
+        set_clock_back(after_s=0.1)
+
+    POOL.submit(int).result()
+    start_run(scheduler, lambda ctx: time.sleep(3600))
+    threading.Thread(target=step_during_that_wait, daemon=True).start()
+
+
 def frozen_instance(scheduler):
     """Freeze this process. The guard must end the command with the lease, and a helper then thaws the process."""
     start_run(scheduler, lambda ctx: ctx.run("flock lock sleep 3600", shell=True))
@@ -97,7 +117,7 @@ def frozen_instance(scheduler):
 
 SCENARIOS = {
     scenario.__name__: scenario
-    for scenario in (heartbeat, handler_sleep, command, next_slot, stop_timeout, frozen_instance)
+    for scenario in (heartbeat, handler_sleep, command, next_slot, stop_timeout, exit_beside_a_pool, frozen_instance)
 }
 
 if __name__ == "__main__":

@@ -121,3 +121,4 @@ def test_backward_step_of_an_instances_own_clock_prolongs_no_wait(scenario, clus
     environment = {**os.environ, **clock.environment, "PYTHONPATH": str(PROJECT_ROOT)}
     result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=30)
     assert result.returncode == 0, result.stderr
+    assert any(clock.path.read_bytes()), "The program has not stepped its clock."

@@ -4,6 +4,7 @@ import errno
 import os
 import sys
 import threading
+from functools import partial
 
 import psutil
 import pytest
@@ -37,7 +38,7 @@ def wait_for_an_hour(condition, results):
 
 def test_only_an_overdue_wait_of_this_process_is_ended(monkeypatch):
     condition, results = waits.Condition(), []
-    thread = threads.spawn("test", lambda: wait_for_an_hour(condition, results))
+    thread = threads.spawn("test", partial(wait_for_an_hour, condition, results))
     until(lambda: condition._waiters)
     waits._wake_overdue_waits()
     assert condition._waiters
@@ -89,9 +90,32 @@ def test_a_scheduler_leaves_neither_the_thread_nor_its_descriptor(refused, monke
 
 
 def test_a_lack_of_descriptors_is_reported_like_a_lack_of_threads(monkeypatch):
-    def refuse(initial_value):
+    def refuse(clock_id):
         raise OSError(errno.EMFILE, "Too many open files")
 
-    monkeypatch.setattr(os, "eventfd", refuse)
+    monkeypatch.setattr(os, "timerfd_create", refuse)
     with pytest.raises(RuntimeError, match="Too many open files"):
         waits.Waker().start(threads.spawn)
+
+
+def test_file_that_takes_over_the_descriptor_is_neither_written_nor_closed(waker, tmp_path):
+    with (tmp_path / "orders").open("wb", buffering=0) as file:
+        descriptor = os.dup2(file.fileno(), waker._timer)
+    waker.stop()
+    until(lambda: not thread_names("waker"))
+    os.write(descriptor, b"order")
+    os.close(descriptor)
+    assert (tmp_path / "orders").read_bytes() == b"order"
+
+
+@pytest.mark.usefixtures("waker")
+def test_held_lock_does_not_keep_other_waits_from_ending(monkeypatch):
+    stalled, other, results = waits.Condition(), waits.Condition(), []
+    for condition in (stalled, other):
+        threads.spawn("test", partial(wait_for_an_hour, condition, results))
+        until(lambda condition=condition: condition._waiters)
+    with stalled:
+        in_two_hours_ns = clock.SYSTEM.boot_ns() + 7200 * 10**9
+        monkeypatch.setattr(clock.SYSTEM, "boot_ns", lambda: in_two_hours_ns)
+        until(lambda: results == [True])
+    until(lambda: results == [True, True])
