@@ -1,0 +1,87 @@
+"""Reading a function's signature runs none of its lazy imports, and recognizes the run context by any name."""
+
+import functools
+import inspect
+import sys
+from annotationlib import Format
+from unittest import mock
+
+import pytest
+
+from leaselib import Scheduler
+from leaselib._config.signatures import signature_of
+from leaselib.testing import Simulation
+
+SHAPES = """
+import functools
+
+def plain(order: Order, note: "str" = "", *rest: int, urgent: bool = False) -> Order: ...
+
+@functools.wraps(plain)
+def wrapper(*args, **kwargs): ...
+
+class Mailer:
+    def send(self, order: Order): ...
+
+method = Mailer().send
+partial = functools.partial(plain, note="a")
+named_partial = functools.update_wrapper(functools.partial(plain, note="a"), plain)
+
+def make_local():
+    Local = int
+    def local(order: Order, count: Local): ...
+    return local
+
+local = make_local()
+"""
+SHAPE_NAMES = ["plain", "wrapper", "method", "partial", "named_partial", "local"]
+needs_lazy_imports = pytest.mark.skipif(sys.version_info < (3, 15), reason="Python 3.15 has added lazy imports.")
+
+
+def run_module(source):
+    module = {"__name__": "shop"}
+    exec(source, module)
+    return module
+
+
+@pytest.fixture
+def lazy_shapes(tmp_path, monkeypatch):
+    """A module whose `Order` is imported lazily. The test fails if that import runs."""
+    marker = tmp_path / "imported"
+    (tmp_path / "lazy_orders.py").write_text(f"open({str(marker)!r}, 'w').close()\nclass Order: ...\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    yield run_module("lazy from lazy_orders import Order\n" + SHAPES)
+    sys.modules.pop("lazy_orders", None)
+    assert not marker.exists()
+
+
+@needs_lazy_imports
+@pytest.mark.parametrize("shape", SHAPE_NAMES)
+def test_registering_a_function_runs_no_lazy_import(shape, lazy_shapes):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail", retry_on=lazy_shapes["plain"])(lazy_shapes[shape])
+    assert signature_of(lazy_shapes[shape]).parameters["order"].annotation == "Order"
+
+
+@pytest.mark.parametrize("follow_wrapped", [True, False])
+@pytest.mark.parametrize("header", ["", "from __future__ import annotations"])
+def test_signature_is_that_of_inspect(header, follow_wrapped):
+    module = run_module(header + SHAPES)
+    others = [module["Mailer"], len, lambda _: None, mock.create_autospec(lambda order: None)]
+    if follow_wrapped:
+        others.append(functools.cache(module["plain"]))
+    for func in [*map(module.get, SHAPE_NAMES), *others]:
+        expected = inspect.signature(func, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+        assert signature_of(func, follow_wrapped=follow_wrapped) == expected
+
+
+@pytest.mark.parametrize("header", ["", "from __future__ import annotations"])
+@pytest.mark.parametrize("parameter", ["context: Run = None", "context: Run", "context: Run | None = None", "run: Run"])
+def test_context_is_recognized_under_another_name(parameter, header):
+    source = f"def mail(order, {parameter}): calls.append((order, {parameter.partition(':')[0]}.attempt))"
+    module = run_module(f"{header}\nfrom leaselib import RunContext as Run\ncalls = []\n{source}")
+    scheduler = Scheduler("memory://")
+    scheduler.handler(module["mail"])
+    with Simulation(scheduler, eager=True):
+        scheduler.enqueue("mail", kwargs={"order": 7})
+    assert module["calls"] == [(7, 1)]
