@@ -44,10 +44,12 @@ def test_one_off_starts_only_once(kind):
 @pytest.mark.parametrize(("kind", "is_due"), [("code", False), ("stored", False), ("stored", True)])
 def test_one_off_starts_without_its_jitter(store, kind, is_due):
     scheduler, is_sent = Scheduler(store, poll_interval=0.1), threading.Event()
-    add_one_off(
-        scheduler, kind, is_sent.set, At(store.now() - timedelta(seconds=1)) if is_due else FAR_AHEAD, **LONG_JITTER
-    )
+    add_one_off(scheduler, kind, is_sent.set, FAR_AHEAD, **LONG_JITTER)
     with scheduler:
+        if is_due:
+            # A time before the instance's start would be caught up within 30 seconds, and so race with `run_now`.
+            until(store.instances, "the instance's start")
+            scheduler.put_job("mail", "send", At(store.now()))
         until(lambda: store.job_states(["mail"], 0)["mail"].facts.due_ms, "the registration")
         assert scheduler.run_now("mail") in ("won", "queued")
         until(is_sent.is_set, "the mail")
