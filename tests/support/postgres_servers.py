@@ -346,7 +346,7 @@ def postgres_server(
 
 
 _schemas = itertools.count(1)
-_empty_schemas: dict[tuple[str, ...], list[str]] = {}
+_free_schemas: dict[tuple[str, ...], list[str]] = {}
 """Reusable schemas, by the SQL that created them, which a deliberate bug can change."""
 
 
@@ -419,8 +419,10 @@ def store_under_test() -> Iterator[store_registry.StoreUnderTest]:
     from leaselib.stores.postgres import PostgresStore, _schema
 
     server, clock = shimmed_server()
-    reusable = _empty_schemas.setdefault(tuple(_schema.load_migrations().values()), [])
+    reusable = _free_schemas.setdefault(tuple(_schema.load_migrations().values()), [])
     schema = reusable.pop() if reusable else f"contract_{next(_schemas)}"
+    # Empty it now rather than after its last use, when another fixture's scheduler may still have been writing to it.
+    _empty_tables(schema)
     with contextlib.ExitStack() as stack:
 
         def connect(namespace: str) -> PostgresStore:
@@ -429,7 +431,6 @@ def store_under_test() -> Iterator[store_registry.StoreUnderTest]:
             return store
 
         yield store_registry.StoreUnderTest(connect("default"), clock, connect)
-    _empty_tables(schema)
     reusable.append(schema)
 
 
