@@ -2,7 +2,7 @@
 
 Annotations may use names that are imported under TYPE_CHECKING or by `lazy import`. Python evaluates annotations even
 when it is asked for their text, which would run a lazy import too early. So this module inspects a copy of the
-function, whose annotations are text already.
+function, whose annotations are text already. A class or a callable object cannot be copied, so its lazy imports run.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import re
 from annotationlib import Format, call_annotate_function, get_annotations
 from collections.abc import Callable
 from functools import partial
-from inspect import Signature
+from inspect import Parameter, Signature
 from types import FunctionType, MethodType
 from typing import Any
 
@@ -20,13 +20,22 @@ CONTEXT_CLASS = "RunContext"
 
 
 def signature_of(func: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
-    """Return a function's signature. In its annotations, the run context has the name `CONTEXT_CLASS`."""
+    """Return a function's signature, with its annotations as text.
+
+    If the parameter `context` is annotated with an alias of the run context, its annotation becomes `CONTEXT_CLASS`.
+    Other parameters are left alone, because the alias could be any word, as in `mode: Literal["Run", "Skip"]`.
+    """
     copy = _with_text_annotations(func)
-    return inspect.signature(copy, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    signature = inspect.signature(copy, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    parameters = dict(signature.parameters)
+    if "context" in parameters and _has_alias_of_context(parameters["context"], _module_variables(func)):
+        parameters["context"] = parameters["context"].replace(annotation=CONTEXT_CLASS)
+        return signature.replace(parameters=list(parameters.values()))
+    return signature
 
 
 def _with_text_annotations(func: Callable[..., Any]) -> Callable[..., Any]:
-    """Copy a function, method or partial, and whatever it wraps. Return any other callable unchanged."""
+    """Copy a function, method or partial, and do the same for what it wraps. Return any other callable unchanged."""
     copy: Callable[..., Any]
     if type(func) is MethodType:
         return MethodType(_with_text_annotations(func.__func__), func.__self__)
@@ -34,8 +43,7 @@ def _with_text_annotations(func: Callable[..., Any]) -> Callable[..., Any]:
         copy = partial(_with_text_annotations(func.func), *func.args, **func.keywords)
     elif type(func) is FunctionType:
         copy = FunctionType(func.__code__, {}, func.__name__, func.__defaults__, func.__closure__, func.__kwdefaults__)
-        module = getattr(inspect.unwrap(func), "__globals__", {})
-        copy.__annotations__ = {name: _without_aliases(text, module) for name, text in _annotations(func).items()}
+        copy.__annotations__ = _annotations(func)
     else:
         return func
     vars(copy).update(vars(func))
@@ -55,13 +63,20 @@ def _annotations(func: FunctionType) -> dict[str, str]:
     return call_annotate_function(annotate, Format.STRING, owner=func)
 
 
-def _without_aliases(annotation: str, module: dict[str, Any]) -> str:
-    """Replace each name that the module has given to the run context, as by `import RunContext as Run`."""
-
-    def original_name(word: re.Match[str]) -> str:
-        value = module.get(word[0])
+def _has_alias_of_context(parameter: Parameter, module: dict[str, Any]) -> bool:
+    """Return whether an annotation has the module's name for the run context, as after `import RunContext as Run`."""
+    for name in re.findall(r"[\w.]+", str(parameter.annotation)):
+        value: Any = module.get(name)
         # `isinstance` would make a proxy, such as Django's lazy settings, load its object.
-        is_context = issubclass(type(value), type) and getattr(value, "__name__", None) == CONTEXT_CLASS
-        return CONTEXT_CLASS if is_context else word[0]
+        is_class = issubclass(type(value), type)
+        if is_class and value.__name__ == CONTEXT_CLASS and value.__module__.partition(".")[0] == "leaselib":
+            return True
+    return False
 
-    return re.sub(r"\w+", original_name, annotation)
+
+def _module_variables(func: Callable[..., Any]) -> dict[str, Any]:
+    """Return the variables of the module that defines a function, or the class of another callable."""
+    func = inspect.unwrap(func)
+    if isinstance(func, partial):
+        return _module_variables(func.func)
+    return getattr(func, "__globals__", None) or getattr(inspect.getmodule(func), "__dict__", {})

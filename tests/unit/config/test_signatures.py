@@ -1,9 +1,10 @@
-"""Reading a function's signature runs none of its lazy imports, and recognizes the run context by any name."""
+"""Reading a function's signature runs none of its lazy imports, and recognizes an alias of the run context."""
 
 import functools
 import inspect
 import sys
 from annotationlib import Format
+from types import ModuleType
 from unittest import mock
 
 import pytest
@@ -35,6 +36,7 @@ def make_local():
 local = make_local()
 """
 SHAPE_NAMES = ["plain", "wrapper", "method", "partial", "named_partial", "local"]
+each_header = pytest.mark.parametrize("header", ["", "from __future__ import annotations"])
 needs_lazy_imports = pytest.mark.skipif(sys.version_info < (3, 15), reason="Python 3.15 has added lazy imports.")
 
 
@@ -64,7 +66,7 @@ def test_registering_a_function_runs_no_lazy_import(shape, lazy_shapes):
 
 
 @pytest.mark.parametrize("follow_wrapped", [True, False])
-@pytest.mark.parametrize("header", ["", "from __future__ import annotations"])
+@each_header
 def test_signature_is_that_of_inspect(header, follow_wrapped):
     module = run_module(header + SHAPES)
     others = [module["Mailer"], len, lambda _: None, mock.create_autospec(lambda order: None)]
@@ -75,13 +77,65 @@ def test_signature_is_that_of_inspect(header, follow_wrapped):
         assert signature_of(func, follow_wrapped=follow_wrapped) == expected
 
 
-@pytest.mark.parametrize("header", ["", "from __future__ import annotations"])
-@pytest.mark.parametrize("parameter", ["context: Run = None", "context: Run", "context: Run | None = None", "run: Run"])
-def test_context_is_recognized_under_another_name(parameter, header):
-    source = f"def mail(order, {parameter}): calls.append((order, {parameter.partition(':')[0]}.attempt))"
-    module = run_module(f"{header}\nfrom leaselib import RunContext as Run\ncalls = []\n{source}")
-    scheduler = Scheduler("memory://")
-    scheduler.handler(module["mail"])
-    with Simulation(scheduler, eager=True):
-        scheduler.enqueue("mail", kwargs={"order": 7})
-    assert module["calls"] == [(7, 1)]
+ALIASES = """
+import functools
+from typing import Annotated, Literal
+from leaselib import RunContext as Run
+
+AgentContext = type("RunContext", (), {"__module__": "agents"})
+
+class models:
+    class Run: ...
+
+calls = []
+"""
+HANDLERS = {
+    "function": "def mail(order, PARAMETER): BODY",
+    "partial": "def send(server, order, PARAMETER): BODY\nmail = functools.partial(send, 'smtp')",
+    "cached": "@functools.lru_cache(0)\ndef mail(order, PARAMETER): BODY",
+    "class": "class mail:\n def __init__(self, order, PARAMETER): BODY",
+    "object": "class Mailer:\n def __call__(self, order, PARAMETER): BODY\nmail = Mailer()",
+    "method": "class Mailer:\n def send(self, order, PARAMETER): BODY\nmail = Mailer().send",
+}
+
+
+@pytest.fixture(params=HANDLERS)
+def value_of(request, header, monkeypatch):
+    """A function that runs a handler with a parameter that its job does not fill, and returns the parameter's value."""
+
+    def run(parameter):
+        body = f"calls.append({parameter.partition(':')[0]})"
+        handler = HANDLERS[request.param].replace("PARAMETER", parameter).replace("BODY", body)
+        module = ModuleType("shop")
+        monkeypatch.setitem(sys.modules, "shop", module)
+        exec(header + ALIASES + handler, vars(module))
+        scheduler = Scheduler("memory://")
+        scheduler.handler("mail")(module.mail)
+        with Simulation(scheduler, eager=True):
+            scheduler.enqueue("mail", kwargs={"order": 7})
+        (value,) = module.calls
+        return value
+
+    return run
+
+
+@each_header
+@pytest.mark.parametrize("parameter", ["context: Run = None", "context: Run", "context: Run | None = None"])
+def test_context_is_recognized_under_another_name(value_of, parameter):
+    assert value_of(parameter).attempt == 1
+
+
+@each_header
+@pytest.mark.parametrize(
+    "parameter",
+    [
+        "dry_run: Annotated[bool, 'Run without sending']",
+        "mode: Literal['Run', 'Skip']",
+        "previous: models.Run",
+        "agent: AgentContext",
+        "context: models.Run",
+        "context: AgentContext",
+    ],
+)
+def test_parameter_whose_annotation_only_resembles_the_context_keeps_its_default(value_of, parameter):
+    assert value_of(f"{parameter} = 'default'") == "default"
