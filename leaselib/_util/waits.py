@@ -80,9 +80,9 @@ class Event:
 class Waker:
     """A thread that ends this process's overdue waits. It starts only on Linux, and only if this Python needs it.
 
-    The thread cannot sleep on a lock, for the very reason that it exists. So it polls the descriptor of a timer, which
-    `stop` fires. The application may close that descriptor and reuse its number, but unlike a write to a pipe, the
-    calls for a timer then fail without harming the other file.
+    The thread cannot sleep on a lock, because a step of the clock would prolong that wait too. So it polls the
+    descriptor of a timer, which `stop` fires. The application may close that descriptor and reuse its number. Unlike a
+    write to a pipe, the calls for a timer then fail without harming the other file, unless that is a timer too.
     """
 
     def __init__(self) -> None:
@@ -129,7 +129,7 @@ def _wake_until_fired(timer: int) -> None:
 def _wake_overdue_waits() -> None:
     now_ns = clock.SYSTEM.boot_ns()
     for wait in _waits.copy().values():
-        # A fork inherits its parent's waits without their threads.
+        # Skip the waits that a fork has inherited, because their threads do not exist here.
         is_overdue = wait.end_ns <= now_ns and wait.pid == os.getpid()
         # Limit the wait for the lock, so that a stalled scheduler does not hold up another.
         if is_overdue and wait.condition.acquire(timeout=CHECK_INTERVAL_MS / 1000):
