@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
@@ -11,6 +11,7 @@ from urllib.parse import parse_qsl
 
 MAX_FORM_BYTES = 16_384
 MAX_FORM_FIELDS = 20
+REDIRECT_BODY = b"Redirecting."
 DEFAULT_HEADERS = {
     "Content-Security-Policy": (
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
@@ -62,12 +63,14 @@ class Response:
     """An HTTP response. Its headers override `DEFAULT_HEADERS`."""
 
     status: HTTPStatus
-    body: bytes = b""
+    body: bytes
     headers: Mapping[str, str] = field(default_factory=dict)
 
-    def all_headers(self) -> list[tuple[str, str]]:
+    def send(self, request: Request, start_response: Callable[..., Any]) -> list[bytes]:
+        """Start the response, and return the chunks of its body. No chunk is empty, because hypercorn fails on that."""
         headers = {**DEFAULT_HEADERS, "Content-Length": str(len(self.body)), **self.headers}
-        return list(headers.items())
+        start_response(f"{self.status.value} {self.status.phrase}", list(headers.items()))
+        return [] if request.method == "HEAD" else [self.body]
 
 
 @dataclass(frozen=True)
@@ -77,7 +80,7 @@ class Redirect:
     url: str
 
     def response(self) -> Response:
-        return Response(HTTPStatus.SEE_OTHER, headers={"Location": self.url})
+        return Response(HTTPStatus.SEE_OTHER, REDIRECT_BODY, {"Location": self.url})
 
 
 class HttpError(Exception):
