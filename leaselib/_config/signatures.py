@@ -2,7 +2,8 @@
 
 Annotations may use names that are imported under TYPE_CHECKING or by `lazy import`. Python evaluates annotations even
 when it is asked for their text, which would run a lazy import too early. So this module inspects a copy of the
-function, whose annotations are text already. A class or a callable object cannot be copied, so its lazy imports run.
+function, whose annotations are text already. Other callables, such as a class or a function under `lru_cache`, cannot
+be copied, so their lazy imports still run.
 """
 
 from __future__ import annotations
