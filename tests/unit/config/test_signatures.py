@@ -104,7 +104,7 @@ def value_of(request, header, monkeypatch):
     """A function that runs a handler with a parameter that its job does not fill, and returns the parameter's value."""
 
     def run(parameter):
-        body = f"calls.append({parameter.partition(':')[0]})"
+        body = f"calls.append((order, {parameter.partition(':')[0]}))"
         handler = HANDLERS[request.param].replace("PARAMETER", parameter).replace("BODY", body)
         module = ModuleType("shop")
         monkeypatch.setitem(sys.modules, "shop", module)
@@ -113,7 +113,8 @@ def value_of(request, header, monkeypatch):
         scheduler.handler("mail")(module.mail)
         with Simulation(scheduler, eager=True):
             scheduler.enqueue("mail", kwargs={"order": 7})
-        (value,) = module.calls
+        ((order, value),) = module.calls
+        assert order == 7
         return value
 
     return run
