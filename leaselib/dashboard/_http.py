@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl
 MAX_FORM_BYTES = 16_384
 MAX_FORM_FIELDS = 20
 REDIRECT_BODY = b"Redirecting."
+"""Every response needs a body. hypercorn 0.19 fails on an empty chunk, and earlier versions fail without a chunk."""
 DEFAULT_HEADERS = {
     "Content-Security-Policy": (
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; "
@@ -67,7 +68,7 @@ class Response:
     headers: Mapping[str, str] = field(default_factory=dict)
 
     def send(self, request: Request, start_response: Callable[..., Any]) -> list[bytes]:
-        """Start the response, and return the chunks of its body. No chunk is empty, because hypercorn fails on that."""
+        """Start the response, and return the chunks of its body. For HEAD, return none rather than an empty one."""
         headers = {**DEFAULT_HEADERS, "Content-Length": str(len(self.body)), **self.headers}
         start_response(f"{self.status.value} {self.status.phrase}", list(headers.items()))
         return [] if request.method == "HEAD" else [self.body]
