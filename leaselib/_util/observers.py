@@ -1,8 +1,8 @@
-"""Context managers that surround a handler and see its exception, but never change or replace it.
+"""Context managers that surround a handler and see its exception, but never change its outcome.
 
-`contextlib.contextmanager` can replace the handler's exception in two ways. It assigns to `__traceback__`, which raises
-if the exception's class is a frozen dataclass. And it lets an error in the clean-up propagate. Either would hide the
-cause of the failure, and cost a one-off the later try that `ctx.retry_later()` has asked for.
+`contextlib.contextmanager` can change the outcome in two ways. It assigns to `__traceback__`, which raises if the
+exception's class is a frozen dataclass. And it lets an error in the clean-up propagate. That would fail a handler that
+has returned, or hide the cause of a failure and cost a one-off the later try that `ctx.retry_later()` has asked for.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ _log = get_logger("leaselib.engine")
 
 
 def observer[**P](function: Callable[P, Observation]) -> Callable[P, AbstractContextManager[None]]:
-    """Like `contextmanager`, but `yield` returns the block's exception or None. The exception always propagates."""
+    """Like `contextmanager`, but `yield` returns the block's exception or None.
+
+    The block's exception always propagates. An error after the `yield` is only logged.
+    """
 
     @functools.wraps(function)
     def create(*args: P.args, **kwargs: P.kwargs) -> AbstractContextManager[None]:
@@ -39,7 +42,5 @@ class _Observer:
         try:
             with suppress(StopIteration):
                 self._observation.send(error)
-        except Exception:
-            if error is None:
-                raise
-            _log.exception("The clean-up after a failed call has failed too. The call's own error is reported.")
+        except Exception:  # noqa: BLE001
+            _log.exception("The clean-up after a call has failed. The call's outcome stands.")

@@ -345,17 +345,9 @@ def test_single_around_can_raise_a_frozen_error(site):
     assert [run.error.partition(":")[0] for run in site.store.runs(JOB)] == ["FrozenError"]
 
 
-def test_failing_flask_teardown_still_fails_a_handler_that_has_returned(site):
-    app = flask.Flask(__name__)
-    app.teardown_appcontext(lambda error: 1 / 0)  # It may be the commit that fails.
-    site.scheduler.handler("other", around=app.app_context)(site.remind)
-    site.play(handler="other", minutes=15)
-    assert [run.error for run in site.store.runs(JOB)] == ["ZeroDivisionError: division by zero"]
-
-
-def test_failing_span_processor_costs_no_try(site, monkeypatch):
+def test_failing_span_processor_changes_no_outcome(site, monkeypatch):
     provider = TracerProvider(shutdown_on_exit=False)
-    provider.add_span_processor(mock.Mock(**{"on_end.side_effect": [ConnectionError, None]}))
+    provider.add_span_processor(mock.Mock(**{"on_end.side_effect": ConnectionError}))
     monkeypatch.setattr("opentelemetry.trace.get_tracer", provider.get_tracer)
     site.scheduler.handler("other", around=span)(site.remind)
     site.play(fail, handler="other", minutes=15)
