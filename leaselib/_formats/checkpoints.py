@@ -23,6 +23,7 @@ MAX_CHECKPOINT_DIGITS = 4300
 """Python refuses to parse longer integers by default."""
 
 _MAX_RESULT_ERROR_LENGTH = 300
+_MAX_ERROR_CLASS_LENGTH = 300
 _PAYLOAD_MARKER = "leaselib:payload"
 """The key that distinguishes a result payload from a checkpoint. Both are stored in `RunRecord.checkpoint`."""
 
@@ -53,6 +54,7 @@ class RunPayload(NamedTuple):
     traceback: str | None = None
     logs: tuple[LogEntry, ...] = ()
     result_error: str | None = None
+    error_class: str | None = None
 
 
 def encode_checkpoint(value: Any) -> str:
@@ -124,6 +126,7 @@ def encode_payload(
     traceback: str | None = None,
     logs: Sequence[LogLine] = (),
     result_error: str | None = None,
+    error_class: str | None = None,
 ) -> str | None:
     """Return the payload to store with a finished run, or None if there is nothing to store.
 
@@ -133,6 +136,7 @@ def encode_payload(
         traceback: The traceback of the handler's exception.
         logs: The handler's last log records.
         result_error: Why the handler's return value cannot be stored.
+        error_class: The dotted path of the class of the exception that `traceback` or `result_error` describes.
     """
     if progress is None and result is None and traceback is None and not logs and result_error is None:
         return None
@@ -145,6 +149,8 @@ def encode_payload(
         members.append(f'"result_error":{json.dumps(shorten(result_error, _MAX_RESULT_ERROR_LENGTH))}')
     if traceback is not None:
         members.append(f'"traceback":{json.dumps(shorten(traceback, MAX_TRACEBACK_LENGTH))}')
+    if error_class is not None and len(error_class) <= _MAX_ERROR_CLASS_LENGTH:
+        members.append(f'"error_class":{json.dumps(error_class)}')
     if logs:
         members.append(f'"logs":{json.dumps(newest_lines(logs))}')
     return "{" + ",".join(members) + "}"
@@ -162,13 +168,14 @@ def decode_payload(text: str) -> RunPayload:
     """
     value = json.loads(text)
     if isinstance(value, dict) and (_PAYLOAD_MARKER in value or _is_unmarked_payload(value)):
-        traceback, result_error = value.get("traceback"), value.get("result_error")
+        traceback, result_error, error_class = map(value.get, ("traceback", "result_error", "error_class"))
         return RunPayload(
             progress=value.get("progress"),
             result=value.get("result"),
             traceback=traceback if isinstance(traceback, str) else None,
             logs=decode_log(value.get("logs")),
             result_error=result_error if isinstance(result_error, str) else None,
+            error_class=error_class if isinstance(error_class, str) else None,
         )
     return RunPayload(checkpoint=value)
 
