@@ -32,8 +32,12 @@ _UUID = re.compile(".{12}[1457].{3}[89ab].{15}")  # The versions in common use.
 
 def build(handler: str, serial: int, random_token: str) -> str:
     """Return the name for a new job of a handler."""
-    unchecked = f"{handler[:_MAX_PREFIX_LENGTH]}:{_last_digits(serial, _SERIAL_DIGITS)}{random_token[:_RANDOM_DIGITS]}"
-    return _with_checksum(unchecked)
+    return _with_checksum(join(handler, _last_digits(serial, _SERIAL_DIGITS) + random_token[:_RANDOM_DIGITS]))
+
+
+def join(handler: str, digits: str) -> str:
+    """Return the name of the handler's job that ends with these digits."""
+    return f"{handler[:_MAX_PREFIX_LENGTH]}:{digits}"
 
 
 def split(name: str) -> tuple[str, str] | None:

@@ -22,6 +22,8 @@ def hide_secrets_in_error_reports() -> None:
             return self.cleansed_substitute
         if key == "LEASELIB" and isinstance(value, Mapping):
             value = _masked_copy(value, self.cleansed_substitute)
+        if key == "TASKS":
+            value = _without_pings(value, self.cleansed_substitute)
         return original(self, key, value)
 
     debug.SafeExceptionReporterFilter.cleanse_setting = cleanse_setting
@@ -33,3 +35,10 @@ def _masked_copy(config: Mapping[object, object], mask: str) -> dict[object, obj
         if str(name).upper() in _SECRET_NAMES:
             masked[name] = mask
     return masked
+
+
+def _without_pings(value: object, mask: str) -> object:
+    """Mask `ping` at any depth, because a task backend has options for all tasks and for single ones."""
+    if not isinstance(value, Mapping):
+        return value
+    return {name: mask if str(name).lower() == "ping" else _without_pings(item, mask) for name, item in value.items()}

@@ -18,6 +18,7 @@ settings.configure(
 )
 django.setup()
 settings.LEASELIB = {"URL": url, "url": url, "TEST_URL": url, "DATABASE": url, "PING": url, "MAX_WORKERS": 3}
+settings.TASKS = {"default": {"OPTIONS": {"PING": url, "shop.tasks.work": {"ping": {"start": url}}}}}
 print(get_default_exception_reporter_filter().get_safe_settings())
 """
 

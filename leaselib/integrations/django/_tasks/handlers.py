@@ -1,0 +1,223 @@
+"""Register each task as a handler, enqueue and run its calls, and send Django's signals.
+
+A receiver of `task_finished` may read the result, or tell another process to. So a listener sends that signal, once the
+store has accepted the outcome.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import cache
+from typing import Any, cast
+
+from django.core.exceptions import ImproperlyConfigured
+from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, Task, TaskContext, TaskResult, TaskResultStatus, signals
+from django.tasks.base import DEFAULT_TASK_PRIORITY
+from django.tasks.exceptions import TaskResultDoesNotExist
+from django.utils import timezone
+
+from leaselib import ConfigurationError, Event, RunContext, StoreError
+from leaselib._formats.checkpoints import encode_result_or_raise
+from leaselib._job_rules import generated_names
+from leaselib._leases.records import RunRecord
+from leaselib._leases.requests import ListRuns
+from leaselib._runtime.executor import READ_RETRY_S
+from leaselib._runtime.notifications.event_delivery import QUEUE_SIZE
+from leaselib._util.clock import to_ms
+from leaselib.integrations.django import scheduler
+from leaselib.integrations.django._discovery import warn_if_task_is_late
+from leaselib.integrations.django._tasks import results
+from leaselib.integrations.django._tasks.options import BackendOptions
+from leaselib.integrations.django._tasks.results import Call
+
+_MAX_LISTED_RUNS = 1_000
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """What a handler's thread leaves for `task_finished`. With it, a success costs no read of the store."""
+
+    result: TaskResult
+    has_value: bool = False
+    value: Any = None
+    error: BaseException | None = None
+
+
+@dataclass(frozen=True, eq=False)
+class TaskHandler:
+    """A task as the handler of one backend.
+
+    Attributes:
+        name: The handler's name.
+        alias: The backend's key in `TASKS`.
+        task: The task as it was defined, which may be for another backend.
+        options: The handler's options.
+    """
+
+    name: str
+    alias: str
+    task: Task
+    options: Mapping[str, Any] = field(repr=False)
+
+    def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
+        """Store a call. `task` may be a copy from `using()`."""
+        call = Call(
+            args=results.as_json(args),
+            kwargs=results.as_json(kwargs),
+            queue_name=str(task.queue_name),
+            run_after=task.run_after,
+            enqueued_at=results.to_aware(timezone.now()),
+        )
+        job = scheduler.enqueue(self.name, kwargs=call, at=task.run_after and results.to_aware(task.run_after))
+        result = results.build(task, self.name, job, call, TaskResultStatus.READY)
+        signals.task_enqueued.send(type(task.get_backend()), task_result=result)
+        return result
+
+    def read(self, name: str) -> tuple[TaskResult, RunRecord | None] | None:
+        """Return a job's result and its last run, or None if this handler has no such job."""
+        job = scheduler.view(name)
+        if job is not None and job.error is not None:
+            raise StoreError(job.error, job=name)
+        if job is None or job.handler != self.name or job.removed:
+            return None
+        call = cast("Call", job.kwargs)
+        records = _read_runs(name, before_ms=to_ms(job.last.slot) + 1) if job.last else []
+        return results.of_job(self._task_of(call), self.name, job, call, records), records[-1] if records else None
+
+    def run_task(
+        self,
+        ctx: RunContext,
+        args: list[Any],
+        kwargs: dict[str, Any],
+        queue_name: str,
+        run_after: datetime | None,
+        enqueued_at: datetime,
+    ) -> Any:
+        """Call the task. This is the function that the scheduler calls for each job."""
+        call = Call(args=args, kwargs=kwargs, queue_name=queue_name, run_after=run_after, enqueued_at=enqueued_at)
+        task, records = self._task_of(call), [*_earlier_runs(ctx), ctx._handle.record]
+        result = results.build(task, self.name, ctx.job, call, TaskResultStatus.RUNNING, records)
+        attempt = _attempts[ctx.token] = _Attempt(result)
+        if len(_attempts) > QUEUE_SIZE:  # The scheduler drops the oldest events of a full queue.
+            _attempts.popitem(last=False)
+        signals.task_started.send_robust(type(task.get_backend()), task_result=result)
+        context = [TaskContext(task_result=result)] if task.takes_context else []
+        try:
+            value = task.call(*context, *args, **kwargs)
+        except BaseException as error:
+            attempt.error = error
+            raise
+        try:
+            value = results.as_json(value)
+            encode_result_or_raise(value)
+        except Exception as error:  # noqa: BLE001  The work is done. A failed run would be retried or repaired.
+            attempt.error = error
+            ctx._handle.refuse_result(error)
+            return None
+        attempt.has_value, attempt.value = True, value
+        return value
+
+    def _task_of(self, call: Call) -> Task:
+        """Return the task as it was enqueued."""
+        changes = {"queue_name": call["queue_name"], "run_after": call["run_after"]}
+        return replace(self.task, backend=self.alias, priority=DEFAULT_TASK_PRIORITY, **changes)
+
+
+_handlers: dict[str, TaskHandler] = {}
+"""The handlers by the digests of their names. Django creates a backend for each thread, so no backend can hold them."""
+_attempts: OrderedDict[str, _Attempt] = OrderedDict()
+"""This process's attempts whose last event has yet to arrive, by their tokens."""
+
+
+def register(task: Task, backend: BackendOptions) -> TaskHandler:
+    """Return a task's handler. Register it if it is new, or if a reload or a test has changed it."""
+    path = task.module_path
+    name = path if backend.alias == DEFAULT_TASK_BACKEND_ALIAS else f"{path}@{backend.alias}"
+    digest, options = results.digest_of(name), backend.for_task(path)
+    known = _handlers.get(digest)
+    if known is not None and known.task.func is task.func and known.options == options:
+        return known
+    handler = TaskHandler(name, backend.alias, task, options)
+    try:
+        scheduler.handler(name, replace=True, **options)(handler.run_task)
+    except (ConfigurationError, TypeError) as error:  # The options `name` and `replace` give a TypeError.
+        raise ImproperlyConfigured(f"The task {path} cannot be registered with {backend.setting}. {error}") from None
+    _handlers[digest] = handler
+    _listen()
+    if known is None:
+        warn_if_task_is_late(path, task.func.__module__)
+    return handler
+
+
+def registered_tasks() -> list[Task]:
+    """Return the tasks that have a handler."""
+    return [handler.task for handler in _handlers.values()]
+
+
+def get_result(alias: str, result_id: str) -> TaskResult:
+    """Read a result of one backend, or raise TaskResultDoesNotExist."""
+    digest, digits = results.split_id(result_id)
+    handler = _handlers.get(digest)
+    if handler is not None and handler.alias == alias:
+        if found := handler.read(generated_names.join(handler.name, digits)):
+            return found[0]
+    raise TaskResultDoesNotExist(result_id)
+
+
+def _read_runs(job: str, before_ms: int) -> list[RunRecord]:
+    """Read a job's runs before a slot, oldest first. A public `Run` lacks the class of its exception."""
+    records = scheduler.store.send_request(ListRuns(job, _MAX_LISTED_RUNS))
+    return [record for record in reversed(records) if record.slot_ms < before_ms]
+
+
+def _earlier_runs(ctx: RunContext) -> list[RunRecord]:
+    """Read the job's earlier tries. Wait through an outage, which must not fail a task that has not begun."""
+    record = ctx._handle.record
+    is_first_try = record.slot_ms == to_ms(ctx.slot) and not record.was_requested
+    while not is_first_try:
+        try:
+            return _read_runs(ctx.job, before_ms=record.slot_ms)
+        except StoreError as error:
+            if not error.transient:
+                raise
+        ctx.sleep(READ_RETRY_S)
+    return []
+
+
+@cache
+def _listen() -> None:
+    for event in ("success", "failed", "interrupted", "lost"):
+        scheduler.on(event, _on_end_of_attempt)
+
+
+def _on_end_of_attempt(event: Event) -> None:
+    """Send `task_finished`, unless a takeover or a later try follows."""
+    attempt = _attempts.pop(event.token or "", None)
+    handler = _handlers.get(results.digest_of(event.handler or ""))
+    has_run_ended = event.name in ("success", "failed") or event.reason == "max_attempts"
+    if handler is None or not has_run_ended:
+        return
+    if event.name == "success" and attempt is not None and attempt.has_value:
+        _send_finished(results.finish(attempt.result, TaskResultStatus.SUCCESSFUL, event.at, attempt.value), None)
+        return
+    result, last_run = handler.read(str(event.job)) or (None, None)
+    # If this listener is slow, a later try may have ended meanwhile. The event of that try sends the signal.
+    if result is not None and result.is_finished and last_run is not None and last_run.to_run().slot == event.slot:
+        _send_finished(result, None if attempt is None else attempt.error)
+
+
+def _send_finished(result: TaskResult, error: BaseException | None) -> None:
+    """Send the signal. Receivers, such as Django's own for the log, expect the task's exception in `sys.exc_info()`."""
+    sender = type(result.task.get_backend())
+    if error is None:
+        signals.task_finished.send_robust(sender, task_result=result)
+        return
+    frames = error.__traceback__
+    try:
+        raise error
+    except BaseException:  # noqa: BLE001
+        BaseException.with_traceback(error, frames)  # Leave out this frame.
+        signals.task_finished.send_robust(sender, task_result=result)
