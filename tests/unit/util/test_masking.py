@@ -5,8 +5,10 @@ import re
 from collections import Counter
 
 import pytest
+import sqlalchemy
 
 from leaselib._util.masking import mask_secrets
+from leaselib._wording.exception_text import capture_failure
 
 SECRET = "Zq7"
 LOCATIONS = ("db/shop", "db:5432/shop", "db:5432", "[::1]:5432/shop", "app@db:5432/shop", "app:{other}@db:5432/shop")
@@ -117,3 +119,40 @@ def test_text_without_a_secret_stays(text):
 )
 def test_secret_that_resembles_harmless_text_is_masked(form):
     assert SECRET not in mask_secrets(form.format(SECRET))
+
+
+def failed_insert(rows):
+    engine = sqlalchemy.create_engine("sqlite://")
+    table = sqlalchemy.table("users", *map(sqlalchemy.column, rows[0]))
+    with pytest.raises(sqlalchemy.exc.OperationalError) as raised, engine.connect() as connection:
+        connection.execute(table.insert(), rows)
+    engine.dispose()
+    return raised.value
+
+
+@pytest.mark.parametrize(("rows", "columns"), [(1, 1), (3, 2), (10, 20), (10, 90)])
+@pytest.mark.parametrize("form", ["plain", "cause", "group"])
+def test_values_of_a_failed_sql_statement_are_not_stored(rows, columns, form):
+    error = failed_insert([{f"c{number}": f"{SECRET}] \n" * 40 for number in range(columns)}] * rows)
+    assert SECRET in str(error)
+    if form == "cause":
+        cause, error = error, RuntimeError("Could not save.")
+        error.__cause__ = cause
+    elif form == "group":
+        error = ExceptionGroup("Could not save.", [error])
+    failure = capture_failure(error)
+    assert SECRET not in failure.summary + failure.traceback
+    assert "no such table: users" in failure.traceback
+
+
+@pytest.mark.parametrize(
+    ("text", "masked"),
+    [
+        ("[SQL: SELECT ?]\n[parameters: ('a]',)]\n(Background)", "[SQL: SELECT ?]\n[parameters: ***]\n(Background)"),
+        ("[parameters: ('cut off", "[parameters: ***"),
+        ("DETAIL:  Failing row contains (1, a (b).c\nd, null).\nNext", "DETAIL:  Failing row contains (***).\nNext"),
+        ("DETAIL:  Failing row contains (1, cut off", "DETAIL:  Failing row contains (***"),
+    ],
+)
+def test_only_the_values_of_a_database_error_are_masked(text, masked):
+    assert mask_secrets(text) == mask_secrets(masked) == masked
