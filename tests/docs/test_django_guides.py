@@ -1,5 +1,6 @@
 """The guides' examples for Django work together in a new project."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -61,3 +62,11 @@ for path in ("/exports/name", "/exports/name/reminders.csv", "/jobs/"):
 @pytest.mark.release
 def test_example_project_reads_the_store_outside_atomic_requests(tmp_path):
     DjangoExample(tmp_path / "project").run("manage.py", "shell", "-c", VIEWS_THAT_READ_THE_STORE)
+
+
+def test_timeout_for_older_mail_settings_reaches_the_connection(project):
+    (timeout,) = re.findall(r"`(EMAIL_TIMEOUT = \d+)`", pages.read("django.md"))
+    project.write("settings.py", f"EMAIL_HOST = 'smtp.example.com'\n{timeout}")
+    project.write("show.py", "from django.core import mail\nprint('Timeout:', mail.get_connection().timeout)")
+    project.environment.update(DJANGO_SETTINGS_MODULE="settings", PYTHONWARNINGS="ignore")  # Django deprecates them.
+    assert "Timeout: 60" in project.run("show.py")

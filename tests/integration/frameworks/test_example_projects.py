@@ -53,7 +53,9 @@ def test_example_starts_with_one_command(example):
         until(lambda: responds(example.port), "the server", 60)
         example.wait_until_sent(example.remind(0))
         example.wait_for_success("delete_sent_reminders")
-        assert "delete_sent_reminders" in example.request("/jobs/")[1]
+        (password,) = re.findall(r"with the password (\S+)", example.log())
+        assert [example.request("/jobs/", password=word)[0] for word in ("", "None", "wrong")] == [401] * 3
+        assert "delete_sent_reminders" in example.request("/jobs/", password=password)[1]
         assert example.request("/reminders", "seconds=1")[0] == 400
     assert_successes_are_logged_once_with_times(example)
 
