@@ -1,12 +1,13 @@
-"""Decide where one call of a scheduler writes: in the store at once, on the caller's connection, or after a commit.
+"""Decide where one call of a scheduler writes: in the store at once, on the caller's connection, or at a commit.
 
-A job *joins* a transaction if it is written on that transaction's connection. That locks the job until the commit.
-Only `enqueue` joins by itself, because nobody else can use its new name. Locking an existing job would block its
-heartbeats, and two requests that change the same jobs could deadlock.
+A job *joins* a transaction if the caller passes its connection. The job is then written at once, and stays locked until
+the commit. No call joins by itself, because that lock would block the job's heartbeats, and two requests that change
+the same jobs could deadlock.
 """
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any
 
 from leaselib._hosts import flask_sessions
@@ -25,12 +26,10 @@ class Route:
         is_direct: Whether this thread has no transaction to follow or join, which is the common case.
         atomic: Django's connection for this call, if that is inside `atomic()`.
         is_in_test_case: Whether that block is in a `TestCase`.
-        joinable: `atomic`, if its transaction is a real one in the store's own database.
     """
 
     atomic: Any | None = None
     is_in_test_case = False
-    joinable: Any | None = None
 
     def __init__(self, store: BoundStore, connection: Any, using: str | None) -> None:
         if connection is not None and using is not None:
@@ -53,11 +52,9 @@ class Route:
             self._may_need_using = self._using is None
         if self.atomic is None:
             if self.connection is None and self._using is None:
-                self._followed = hosts.followed_session()
+                self._followed = flask_sessions.followed(self._store.is_in_database)
             return
         self.is_in_test_case = transactions.is_in_test_case(self.atomic)
-        if not self.is_in_test_case and self._store.can_join_transaction_of(self.atomic):
-            self.joinable = self.atomic
         if self.connection is None and transactions.will_commit(self.atomic):
             self._followed = transactions.Atomic(self.atomic)
 
@@ -68,12 +65,32 @@ class Route:
             hosts.warn_about_other_databases(self._open_atomics, self.atomic)
         return self._followed
 
-    @property
+    @cached_property
     def reader(self) -> Any | None:
-        """The connection to read on. Django's sees the transaction's own writes, and a pool may have no other."""
-        if self.joinable is None or transactions.lacks_sqlite_write_lock(self.joinable):
+        """The connection for a call's check, or None for one of the store's own.
+
+        The transaction's own connection sees its writes, and a pool or a SQLite file may admit no other. Flask's check
+        on PostgreSQL uses the store's, because the session's driver may be psycopg2.
+        """
+        if self._store.has_one_writer:
+            return hosts.sqlite_lock_holder(self._store)
+        return self.django_connection()
+
+    def django_connection(self) -> Any | None:
+        """Return `atomic`, if its transaction is a real one in the store's own database."""
+        if self.atomic is None or self.is_in_test_case:
             return None
-        return self.joinable
+        return hosts.shared_connection(transactions.Atomic(self.atomic), self._store)
+
+    def checks_writes(self, transaction: Transaction) -> bool:
+        """Return whether a call should find out now if the store accepts writes, while its caller can still react.
+
+        A Flask view may count on that to stop its commit. In Django, it lets a view go on without the job, instead of
+        failing at the last write. On a shared SQLite file, whatever stops the store stops the rows too.
+        """
+        if hosts.shares_sqlite_file(self._store, transaction):
+            return False
+        return self.atomic is None or self.django_connection() is not None
 
     @property
     def has_unknown_changes(self) -> bool:

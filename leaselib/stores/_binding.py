@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from leaselib._formats.entries import Entry
 from leaselib._formats.presence import Instance
+from leaselib._hosts.commit_callbacks import Database
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import GetJobStates, GetRun, Ping, Request
 from leaselib._leases.views import Run
@@ -85,11 +86,11 @@ class Binding(BoundStore):
     def location(self) -> object:
         return self._store._location()
 
-    def can_join_transaction_of(self, django_connection: Any) -> bool:
-        return self._store._can_join_transaction_of(django_connection)
+    def is_in_database(self, database: Database) -> bool:
+        return self._store._is_in_database(database)
 
-    def is_in_file(self, path: str | None) -> bool:
-        return self._store._is_in_file(path)
+    def lock_jobs(self, names: Collection[str]) -> bool:
+        return self._store._lock_jobs(self.connection, names, self.timeout)
 
     def wait_for_instances(self, seconds: float) -> None:
         self._store._wait_for_instances(seconds)

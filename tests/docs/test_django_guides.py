@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs import pages
+from tests.support import nested
 from tests.support.example_projects import DjangoExample
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -37,7 +38,7 @@ urlpatterns = [path("sign-up/", views.sign_up)]
 """
 
 
-def test_examples_pass_their_tests(project):
+def test_examples_pass_their_tests(project, subtests):
     project.run("django", "startproject", "website", ".")
     project.append("website/settings.py", pages.example("django.md", "INSTALLED_APPS"))
     project.write("website/urls.py", URLS)
@@ -48,7 +49,7 @@ def test_examples_pass_their_tests(project):
         project.append(pages.file_name(block), block)
     project.write("shop/test_guides.py", Path(__file__).with_name("django_guides.py").read_text("utf-8"))
     project.run("manage.py", "migrate")  # The table of schedules does not exist.
-    assert "Ran 19 tests" in project.run("manage.py", "test", "shop")
+    assert nested.run_django(subtests, project, "manage.py", "shop") == 19
 
 
 VIEWS_THAT_READ_THE_STORE = """

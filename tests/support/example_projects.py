@@ -152,7 +152,7 @@ class FlaskExample(Example):
         )
 
     def run_tests(self):
-        assert "10 passed" in self.run("pytest")
+        assert "9 passed" in self.run("pytest")
 
     def run_in_application(self, code):
         self.write("chore.py", f"from app import *\napp = create_app()\napp.app_context().push()\n{code}")

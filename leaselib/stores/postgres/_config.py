@@ -10,9 +10,10 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import zip_longest
+from typing import Any
 from urllib.parse import unquote
 
-from psycopg import ConnectionInfo, Error, pq
+from psycopg import Error, pq
 from psycopg.conninfo import conninfo_to_dict
 
 from leaselib._util.hidden import hide_passwords
@@ -30,6 +31,14 @@ _INVALID_URL = (
     "@ / ? # % = as %40 %2F %3F %23 %25 %3D, and a space as %20."
 )
 _STORE_OPTIONS = ("namespace", "schema", "create", "max_connections", "role")
+_LOGIN = {
+    "host": "PGHOST",
+    "hostaddr": "PGHOSTADDR",
+    "port": "PGPORT",
+    "dbname": "PGDATABASE",
+    "user": "PGUSER",
+    "service": "PGSERVICE",
+}
 _DEFAULT_PARAMETERS = {
     "fallback_application_name": "leaselib",
     "keepalives_idle": str(KEEPALIVE_IDLE_S),
@@ -76,16 +85,17 @@ class PostgresConfig:
             self.parameters.get("hostaddr", os.environ.get("PGHOSTADDR", "")),
         )
 
-    def has_same_login_as(self, info: ConnectionInfo, role: str | None) -> bool:
-        """Return whether an open connection matches the store's host, port, database, user and role.
+    def has_same_login_as(self, parameters: Mapping[str, Any]) -> bool:
+        """Return whether libpq's parameters, and `role`, name the store's server, database, user and role."""
+        return _login(parameters) == _login({**self.parameters, "role": self.role})
 
-        The URL must name the connection's host, database and user. The port may also be `PGPORT` or the default.
-        """
-        given = {"port": os.environ.get("PGPORT") or "5432", **self.parameters}
-        if "hostaddr" in given or "service" in given:  # These can lead to another server than the host's name.
-            return False
-        actual = {"host": info.host, "port": str(info.port), "dbname": info.dbname, "user": info.user}
-        return role == self.role and all(given.get(name) == value for name, value in actual.items())
+
+def _login(parameters: Mapping[str, Any]) -> list[str]:
+    """Return what selects a server, a database and a role, with the defaults that libpq would use."""
+    given = {key: str(parameters.get(key) or os.environ.get(name, "")).strip() for key, name in _LOGIN.items()}
+    if not given["service"]:  # A service file can set any of these.
+        given["port"] = given["port"] or "5432"
+    return [*given.values(), parameters.get("role") or ""]
 
 
 def parse_config(

@@ -8,7 +8,7 @@ import django
 import pytest
 
 from leaselib import open_store
-from tests.support import postgres_servers
+from tests.support import nested, postgres_servers
 from tests.support.browser import expect, launch_browser, open_page
 from tests.support.ports import free_port
 from tests.support.tiers import release_except
@@ -528,7 +528,7 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
         pytest.param("postgres with TEST_URL", marks=pytest.mark.release),
     ],
 )
-def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, database):
+def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, subtests, database):
     project.append(SETTINGS_FILE, "LEASELIB.update(URL=None, DATABASE='default')")
     if database != "sqlite":
         use_postgres(project, request.getfixturevalue("postgres"))
@@ -536,7 +536,7 @@ def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, data
         test_url = project.url.removesuffix("/postgres")
         project.append(SETTINGS_FILE, f"LEASELIB['TEST_URL'] = {test_url + '/test_postgres'!r}")
     project.write("shop/tests.py", Path(__file__).with_name("django_stored_job_tests.py").read_text())
-    assert "Ran 9 tests" in project.run("manage.py", "test", "--noinput")
+    assert nested.run_django(subtests, project, "manage.py") == 9
     with contextlib.closing(open_store(project.url)) as store:
         assert list(store.find_jobs()) == []
 

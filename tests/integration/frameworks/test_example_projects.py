@@ -64,7 +64,7 @@ def test_manuals_test_of_a_view_passes(tmp_path):
     example = FlaskExample(tmp_path / "project")
     example.write("conftest.py", pages.example("testing.md", "# conftest.py"))
     example.append("test_app.py", pages.example("testing.md", "# test_app.py"))
-    assert "11 passed" in example.run("pytest")
+    assert "10 passed" in example.run("pytest")
     assert f"starts on {Simulation(Scheduler('memory://')).now.date()}" in pages.read("testing.md")
 
 

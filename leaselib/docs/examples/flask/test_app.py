@@ -23,9 +23,7 @@ def client() -> Iterator[FlaskClient]:
         yield app.test_client()
 
 
-@pytest.mark.parametrize("in_one_transaction", [False, True])
-def test_reminder_is_sent_when_due(client: FlaskClient, in_one_transaction: bool) -> None:
-    client.application.config["JOBS_IN_DATABASE"] = in_one_transaction  # The memory store accepts any connection.
+def test_reminder_is_sent_when_due(client: FlaskClient) -> None:
     with Simulation(jobs.scheduler, "remind") as simulation:
         client.post("/reminders", data={"text": "Tea", "seconds": 180})
         simulation.advance(minutes=2)

@@ -1,11 +1,10 @@
-"""`enqueue` and `put_job` in each kind of Django transaction. `test_django_enqueue.py` runs this in its own process."""
+"""`enqueue` and `put_job` in each kind of Django transaction. `test_django.py` runs this in its own process."""
 
 import asyncio
 import json
 import os
 import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
@@ -14,8 +13,10 @@ import pytest
 from django.conf import settings
 from django.core.handlers.base import BaseHandler
 from django.db import connection, connections, transaction
+from django.test import TestCase
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, open_store
+from leaselib._hosts.django.transactions import describe_database
 from leaselib._monitoring.single_job import read_view
 from leaselib._transactions import hosts
 from leaselib.testing import Simulation
@@ -95,16 +96,20 @@ def test_job_appears_at_the_outermost_commit_with_the_arguments_of_the_call(sche
     assert scheduler.view(name).kwargs == {"users": [1]}
 
 
-def test_rollback_discards_only_its_own_jobs(scheduler):
+def test_savepoint_of_the_application_withdraws_only_its_own_jobs(scheduler):
     with transaction.atomic():
-        kept = scheduler.enqueue("welcome")
-        with suppress(KeyError), transaction.atomic():
-            in_savepoint = scheduler.enqueue("welcome")
-            raise KeyError
-    with transaction.atomic():
-        in_transaction = scheduler.enqueue("welcome")
-        transaction.set_rollback(True)
-    assert [is_visible(scheduler, name) for name in (kept, in_savepoint, in_transaction)] == [True, False, False]
+        first = transaction.savepoint_create()
+        names = [scheduler.enqueue("welcome")]
+        transaction.savepoint_rollback(first)
+        names.append(scheduler.enqueue("welcome"))
+        second = transaction.savepoint_create()
+        for _ in range(2):
+            transaction.on_commit(own_callback := mock.Mock())
+            names.append(scheduler.enqueue("welcome"))
+            transaction.savepoint_rollback(second)
+        names.append(scheduler.enqueue("welcome"))
+    assert [is_visible(scheduler, name) for name in names] == [False, True, False, False, True]
+    assert own_callback.called  # Django keeps these.
 
 
 def test_bad_arguments_raise_before_the_commit(scheduler):
@@ -168,7 +173,7 @@ def test_store_that_may_be_elsewhere_does_not_join_the_transaction():
         changes += [{"OPTIONS": {name: "127.0.0.2"}} for name in ("hostaddr", "service", "assume_role")]
     with transaction.atomic(), mock.patch.dict(connection.settings_dict["OPTIONS"], transaction_mode="IMMEDIATE"):
         for change in changes:
-            assert not open_store(url_of_default(**change))._can_join_transaction_of(connection), change
+            assert not open_store(url_of_default(**change))._is_in_database(describe_database(connection)), change
 
 
 def test_failure_after_the_commit_names_the_job_and_its_handler(separate):
@@ -178,15 +183,6 @@ def test_failure_after_the_commit_names_the_job_and_its_handler(separate):
     assert f"job {name!r} of handler 'welcome' may not be stored" in str(raised.value)
     assert str(raised.value).endswith("It is down.")
     assert raised.value.transient
-
-
-def test_sqlite_transaction_without_the_write_lock_is_not_joined():
-    scheduler = Scheduler("sqlite:///other.db")
-    with transaction.atomic(using="other"):
-        connections["other"].cursor().execute("SELECT * FROM sqlite_master").fetchall()
-        name = scheduler.enqueue("welcome", using="other")
-        assert not scheduler.store._can_join_transaction_of(connections["other"])
-    assert is_visible(scheduler, name)
 
 
 def test_calls_work_after_the_transactions_connection_was_closed():
@@ -306,32 +302,16 @@ CHANGES = {
     "cancel": (lambda scheduler, name: scheduler.cancel(name) == [], None),
 }
 ACTIONS = {
-    "reschedule": (
-        lambda scheduler, name: scheduler.reschedule(name, Every(days=1)),
-        lambda job: job.schedule != TOMORROW,
-    ),
-    "run_now": (lambda scheduler, name: scheduler.run_now(name), lambda job: job.schedule != TOMORROW),
+    "reschedule": lambda scheduler, name: scheduler.reschedule(name, Every(days=1)),
+    "run_now": lambda scheduler, name: scheduler.run_now(name),
 }
-
-
-@pytest.mark.parametrize("call", ACTIONS)
-def test_action_counts_only_if_its_transaction_commits(scheduler, job, call):
-    act, has_acted = ACTIONS[call]
-    scheduler.put_job(job, "welcome", TOMORROW)
-    for is_rolled_back in (True, False):
-        with transaction.atomic():
-            act(scheduler, job)
-            assert [has_acted(each.get_job(job)) for each in (scheduler, scheduler.store)] == [True, False]
-            transaction.set_rollback(is_rolled_back)
-        assert has_acted(scheduler.get_job(job)) is not is_rolled_back
-    assert [entry.job for entry in scheduler.store.audit_log()].count(job) == 1
 
 
 @pytest.mark.parametrize("call", ACTIONS)
 def test_action_on_a_job_that_is_deleted_meanwhile_keeps_the_other_jobs(separate, job, call, caplog):
     separate.put_job(job, "welcome", TOMORROW)
     with transaction.atomic():
-        ACTIONS[call][0](separate, job)
+        ACTIONS[call](separate, job)
         name = separate.enqueue("welcome")
         assert open_store(os.environ["SHOP_STORE"]).delete_job(job)
     assert [is_visible(separate, job), is_visible(separate, name)] == [False, True]
@@ -354,38 +334,6 @@ def test_changes_are_written_although_a_callback_raises(scheduler, job, error):
         transaction.on_commit(mock.Mock(side_effect=error))
         scheduler.put_job(job, "welcome", TOMORROW, kwargs={"v": 2})
     assert stored_kwargs(scheduler, job) == {"v": 2}
-
-
-def test_pause_stores_the_waiting_change_of_its_job_and_outlasts_a_rollback(scheduler, job):
-    # On a shared file, a rollback withdraws a new job despite its pause.
-    if scheduler.store._is_in_file(str(connection.settings_dict["NAME"])):
-        scheduler.put_job(job, "welcome", TOMORROW)
-    with transaction.atomic():
-        scheduler.put_job(job, "welcome", TOMORROW)
-        scheduler.pause(job)
-        assert is_visible(scheduler, job)
-        transaction.set_rollback(True)
-    assert scheduler.get_job(job).paused
-    with transaction.atomic():
-        scheduler.resume(job)
-        transaction.set_rollback(True)
-    assert not scheduler.get_job(job).paused
-
-
-@pytest.mark.parametrize("call", CHANGES)
-def test_change_counts_only_if_its_transaction_commits(scheduler, job, call):
-    change, changed = CHANGES[call]
-    scheduler.put_job(job, "welcome", TOMORROW, kwargs={"v": 1})
-    with suppress(KeyError), transaction.atomic():
-        assert change(scheduler, job)
-        raise KeyError
-    with transaction.atomic(), suppress(KeyError), transaction.atomic():
-        assert change(scheduler, job)
-        raise KeyError
-    with transaction.atomic():
-        assert change(scheduler, job)
-        assert stored_kwargs(scheduler, job) == {"v": 1}
-    assert stored_kwargs(scheduler, job) == changed
 
 
 def test_later_calls_see_the_waiting_changes(scheduler, job):
@@ -448,40 +396,6 @@ def test_job_that_its_own_transaction_deletes_can_never_start(scheduler, job, cr
     assert not is_visible(scheduler, name)
 
 
-@pytest.mark.parametrize("create", [put_new, enqueue_new])
-def test_action_does_not_overtake_the_waiting_changes_of_its_job(scheduler, job, create):
-    with transaction.atomic():
-        name, other = create(scheduler, job), create(scheduler, f"{job}:other")
-        scheduler.put_jobs([{"name": name, "handler": "welcome", "schedule": At(in_seconds(60)), "kwargs": {"v": 2}}])
-        scheduler.pause(name)
-        scheduler.reschedule(name, TOMORROW)
-        assert not is_visible(scheduler, other)
-    stored = scheduler.get_job(name)
-    assert (stored.paused, stored.kwargs, stored.schedule.slot_ms) == (True, {"v": 2}, TOMORROW.slot_ms)
-    assert not scheduler.get_job(other).paused
-
-
-def test_job_that_has_joined_the_transaction_is_sent_now_only_after_the_commit(joined):
-    with transaction.atomic():
-        name = joined.enqueue("welcome", delay="1d")
-        assert joined.run_now(name) == "queued"
-    assert joined.get_job(name).schedule.when <= in_seconds(1)
-
-
-def test_transactions_that_change_the_same_jobs_do_not_wait_for_each_other(joined, job):
-    both_have_begun = threading.Barrier(2)
-
-    def put_both(order):
-        with closing(connections["default"]), transaction.atomic():
-            for suffix in order:
-                joined.put_job(job + suffix, "welcome", TOMORROW)
-                both_have_begun.wait(30)
-
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(put_both, ["ab", "ba"]))
-    assert [is_visible(joined, job + suffix) for suffix in "ab"] == [True, True]
-
-
 @pytest.mark.parametrize("call", ["put_job", "put_jobs"])
 def test_put_on_the_store_warns_once_if_it_can_outrun_the_commit(job, call, caplog):
     def put(target, name, when):
@@ -526,6 +440,25 @@ def test_extra_run_of_a_job_that_the_transaction_has_locked_names_the_cause(join
         with pytest.raises(StoreError, match="after the commit"):
             joined.store.run_now("locked")
         transaction.set_rollback(True)
+
+
+@pytest.mark.parametrize("aliases", [("default", "other"), ("other", "default")], ids="-".join)
+def test_test_case_leaves_no_job_that_two_of_its_databases_have_changed(aliases):
+    scheduler = Scheduler("memory://")
+
+    class Test(TestCase):
+        databases = frozenset(aliases)
+
+        def runTest(self):
+            for version, alias in enumerate(aliases):
+                scheduler.put_job("mail", "welcome", TOMORROW, kwargs={"v": version}, using=alias)
+
+    Test.setUpClass()
+    result = Test().defaultTestResult()
+    Test()(result)
+    Test.tearDownClass()
+    Test.doClassCleanups()
+    assert (result.wasSuccessful(), list(scheduler.find_jobs())) == (True, [])
 
 
 def test_tries_follow_the_database_that_using_names():

@@ -1,4 +1,4 @@
-"""`enqueue` in Django. Each case runs a file of tests in a process of its own, because Django's state is global."""
+"""Transactions in Django. Each case runs a file of tests in a process of its own, because Django's state is global."""
 
 import json
 from contextlib import ExitStack
@@ -6,22 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import postgres_servers, redis_servers
+from tests.support import nested, postgres_servers, redis_servers
 from tests.support.tiers import release_except
 from tests.support.web import Project
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}
-PYTEST = ("pytest", "-q", "--tb=short", "-p", "no:cacheprovider")
 
 
 @pytest.fixture
 def project(tmp_path):
-    project = Project(tmp_path)
-    project.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-    project.environment["PYTEST_ADDOPTS"] = ""  # CI passes options that only the plugins know.
-    return project
+    return Project(tmp_path)
 
 
 def copy(name, project):
@@ -29,7 +25,7 @@ def copy(name, project):
 
 
 @pytest.mark.parametrize("servers", [False, True], ids=["sqlite", "postgres-and-redis"])
-def test_each_kind_of_transaction(project, servers):
+def test_each_kind_of_transaction(project, subtests, servers):
     database, store = SQLITE, "sqlite:///jobs.db"
     with ExitStack() as stack:
         if servers:
@@ -38,18 +34,18 @@ def test_each_kind_of_transaction(project, servers):
             database["ENGINE"] = "django.db.backends.postgresql"
             store = stack.enter_context(redis_servers.RedisServer()).url()
         project.environment.update(SHOP_DATABASE=json.dumps(database), SHOP_STORE=store)
-        copy("django_enqueue_transactions.py", project)
-        assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
+        copy("django_transactions.py", project)
+        nested.run_pytest(subtests, project, "tests_of_shop.py")
 
 
-def test_rule_holds_beside_pauses_tries_and_missing_names(project):
-    copy("django_transaction_rule.py", project)
-    assert " passed" in project.run(*PYTEST, "tests_of_shop.py")
+def test_rule_holds_beside_pauses_tries_and_missing_names(project, subtests):
+    copy("django_corners.py", project)
+    nested.run_pytest(subtests, project, "tests_of_shop.py")
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("kind", release_except(["sqlite", "redis", "redis-cluster", "postgres"], "redis"))
-def test_jobs_of_one_commit(project, kind):
+def test_jobs_of_one_commit(project, subtests, kind):
     servers = {
         "redis": redis_servers.RedisServer,
         "redis-cluster": redis_servers.RedisCluster,
@@ -58,8 +54,8 @@ def test_jobs_of_one_commit(project, kind):
     with ExitStack() as stack:
         store = "sqlite:///jobs.db" if kind == "sqlite" else stack.enter_context(servers[kind]()).url()
         project.environment.update(SHOP_STORE=store)
-        copy("django_enqueue_commits.py", project)
-        assert " passed" in project.run(*PYTEST, "tests_of_shop.py", timeout=240)
+        copy("django_commits.py", project)
+        nested.run_pytest(subtests, project, "tests_of_shop.py")
 
 
 @pytest.mark.parametrize(
@@ -74,12 +70,12 @@ def test_jobs_of_one_commit(project, kind):
     ],
     ids=str,
 )
-def test_project_tests_find_their_own_jobs(project, runner, setting):
+def test_project_tests_find_their_own_jobs(project, subtests, runner, setting):
     project.write("shop_settings.py", "SECRET_KEY = 'test'\nINSTALLED_APPS = ['leaselib.integrations.django']\n")
     project.append("shop_settings.py", f"DATABASES = {{'default': {SQLITE}}}\nLEASELIB = {setting}")
     project.environment["DJANGO_SETTINGS_MODULE"] = "shop_settings"
-    copy("django_enqueue_tests.py", project)
+    copy("django_project_tests.py", project)
     if runner == "django":
-        assert "Ran 17 tests" in project.run("django", "test", "tests_of_shop")
+        assert nested.run_django(subtests, project, "django", "tests_of_shop") == 17
     else:
-        assert "17 passed" in project.run(*PYTEST, "-p", "pytest_django.plugin", "tests_of_shop.py")
+        assert nested.run_pytest(subtests, project, "-p", "pytest_django.plugin", "tests_of_shop.py") == 17

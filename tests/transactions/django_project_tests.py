@@ -1,4 +1,4 @@
-"""The tests of a Django project that enqueues jobs. `test_django_enqueue.py` copies and runs this file."""
+"""The tests of a Django project that enqueues jobs. `test_django.py` copies and runs this file."""
 
 from contextlib import suppress
 
@@ -101,6 +101,7 @@ class EachTestFindsOnlyItsOwnJobs(SimulationChecks, TestCase):
 
     def test_pause_after_an_edit_outlasts_only_the_views_rollback(self):
         assert waiting_users() == ["class"]
+        scheduler.put_job("held", "welcome", At("2098-01-01T00:00Z"), kwargs={"user": "held"})
         with transaction.atomic():
             scheduler.put_job("held", "welcome", At("2099-01-01T00:00Z"), kwargs={"user": "held"})
             scheduler.pause("held")
@@ -114,7 +115,7 @@ class EachTestFindsOnlyItsOwnJobs(SimulationChecks, TestCase):
 
 
 class BesideUncommittedPuts(TestCase):
-    """The default test store lets other requests join the transaction of such a put."""
+    """A put with `connection=` lasts for the whole class."""
 
     @classmethod
     def setUpTestData(cls):

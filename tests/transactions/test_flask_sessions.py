@@ -2,6 +2,7 @@
 
 import contextvars
 import gc
+import itertools
 import sqlite3
 import subprocess
 import sys
@@ -12,11 +13,9 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest import mock
 
-import click
 import flask
 import psycopg
 import pytest
-from click.exceptions import Exit
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import event
@@ -26,6 +25,7 @@ from sqlalchemy.orm import Session
 from leaselib import At, ConfigurationError, Scheduler, StoreError, open_store
 from leaselib._hosts import flask_sessions, web_requests
 from leaselib.integrations.flask import Jobs
+from leaselib.testing import FakeContext
 from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.typed_arguments import TYPED
@@ -67,24 +67,12 @@ def site(request):
         site.db.engine.dispose()
 
 
-@pytest.mark.parametrize(("ending", "expected"), [("commit", ["new"]), ("rollback", ["old"])])
-def test_changes_follow_the_session(site, ending, expected):
-    old = site.scheduler.enqueue("old")
-    site.execute()
-    site.scheduler.delete_job(old)
-    site.scheduler.put_job("new", "new", TOMORROW)
-    assert ([job.handler for job in site.scheduler.find_jobs()], site.stored()) == (["new"], ["old"])
-    getattr(site.db.session, ending)()
-    assert site.stored() == expected
-
-
 @pytest.mark.parametrize("until", ["2001-01-01 00:00Z", "soon", timedelta(0), datetime(2001, 1, 1, tzinfo=UTC)])
-@pytest.mark.parametrize("owner", ["scheduler", "store"])
-def test_pause_with_a_wrong_end_stores_no_waiting_job(site, owner, until):
+def test_pause_with_a_wrong_end_stores_no_waiting_job(site, until):
     site.execute()
     name = site.scheduler.enqueue("mail")
     with pytest.raises(ConfigurationError, match=r"in the future|Cannot parse"):
-        (site.scheduler if owner == "scheduler" else site.scheduler.store).pause(name, until=until)
+        site.scheduler.pause(name, until=until)
     site.db.session.rollback()
     assert site.stored() == []
 
@@ -100,6 +88,13 @@ def test_typed_arguments_survive_the_wait_for_the_commit(site):
     assert [repr(job.kwargs) for job in (*jobs, *site.scheduler.store.find_jobs())] == [repr(TYPED)] * 6
 
 
+def discard_a_write(site):
+    savepoint = site.db.session.begin_nested()
+    site.execute()
+    savepoint.rollback()
+
+
+WITH_UPDATE = "WITH one AS (SELECT 1) UPDATE 'order' SET total = 2"
 CHANGES = {
     "added": lambda site: site.db.session.add(site.Order()),
     "flushed": lambda site: (site.db.session.add(site.Order()), site.db.session.flush()),
@@ -108,13 +103,19 @@ CHANGES = {
     "bulk": lambda site: site.db.session.bulk_insert_mappings(site.Order, [{"id": 2}]),
     "text": lambda site: site.execute("\n  delete\nfrom 'order'"),
     "comment": lambda site: site.execute("-- One.\n/* Two. */ UPDATE 'order' SET total = 2"),
-    "with": lambda site: site.execute("WITH one AS (SELECT 1) UPDATE 'order' SET total = 2"),
+    "with": lambda site: (site.execute("BEGIN"), site.execute(WITH_UPDATE)),
+    "begin": lambda site: site.db.session.begin(),
+    "begin after a savepoint": lambda site: (site.db.session.begin().__enter__(), discard_a_write(site)),
+    "savepoint": lambda site: site.db.session.begin_nested(),
+    "before a discarded savepoint": lambda site: (site.execute(), discard_a_write(site)),
 }
 READS = {
     "nothing": lambda site: None,
     "read": lambda site: site.db.session.get(site.Order, 1),
     "same value": lambda site: setattr(site.db.session.get(site.Order, 1), "total", 1),
     "with": lambda site: site.execute("WITH one AS (SELECT replace ('a', 'b', 'c')) SELECT * FROM one"),
+    "no row": lambda site: site.execute("DELETE FROM 'order' WHERE id = 404"),
+    "discarded savepoint": discard_a_write,
     "read after a commit": lambda site: (site.execute(), site.db.session.commit(), site.db.session.get(site.Order, 1)),
 }
 
@@ -183,38 +184,114 @@ def in_a_thread(function):
     thread.join()
 
 
-@pytest.mark.parametrize("shares_context", [False, True])
-@pytest.mark.parametrize(("status", "expected"), [(200, ["mail"]), (403, ["mail"]), (500, []), (503, [])])
-def test_request_without_a_commit_stores_its_jobs_unless_the_server_fails(site, shares_context, status, expected):
-    site.app.errorhandler(ValueError)(lambda _error: ("", status))
+def refuse_in_an_except_block(site):
+    try:
+        raise LookupError
+    except LookupError:
+        site.scheduler.enqueue("mail")
+
+
+ENDINGS = {
+    "return": lambda site: "",
+    "form": lambda site: ("", 422),
+    "abort": lambda site: flask.abort(403),
+    "crash": lambda site: 1 / 0,
+    "close": lambda site: site.db.session.close() or "",
+    "remove": lambda site: site.db.session.remove() or "",
+    "except block": lambda site: refuse_in_an_except_block(site) or "",
+}
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_request_without_a_commit_stores_no_job_and_logs_both_remedies(site, ending, caplog):
+    names = []
 
     @site.app.post("/")
     def view():
         site.execute()
-        site.scheduler.enqueue("mail")
-        raise ValueError
+        names.append(site.scheduler.enqueue("mail"))
+        return ENDINGS[ending](site)
 
-    post = partial(site.app.test_client().post, "/")
-    post() if shares_context else in_a_thread(post)
-    assert site.stored() == expected
+    in_a_thread(partial(site.app.test_client().post, "/"))
+    (record,) = [record for record in caplog.records if record.name.startswith("leaselib")]
+    assert (site.stored(), record.levelname) == ([], "ERROR")
+    assert all(text in record.message for text in (*names, "db.session.commit()", "db.session.rollback()"))
 
 
-@pytest.mark.parametrize(("error", "expected"), [(None, ["mail"]), (Exit(0), ["mail"]), (Exit(1), []), (OSError, [])])
-@pytest.mark.parametrize("passes_error", [True, False], ids=["installed Click", "as Click 8.2"])
-def test_command_that_fails_withdraws_its_jobs(site, error, expected, passes_error):
-    @site.app.cli.command()
-    def load():
-        if not passes_error:
-            context = site.app.app_context()
-            context.push()
-            click.get_current_context().call_on_close(lambda: context.pop(None))
-        site.execute()
-        site.scheduler.enqueue("mail")
-        if error is not None:
-            raise error
+@pytest.mark.parametrize("ending", ["commit", "rollback"])
+def test_checkpoint_follows_the_session(site, ending):
+    context = FakeContext()
+    context.checkpoint("first")
+    site.execute()
+    context.checkpoint("second")
+    assert context.checkpoints == ["first"]
+    getattr(site.db.session, ending)()
+    assert context.checkpoints == (["first", "second"] if ending == "commit" else ["first"])
 
-    in_a_thread(partial(site.app.test_cli_runner().invoke, args=["load"]))
-    assert site.stored() == expected
+
+def test_loop_that_assigns_the_same_values_compares_each_object_once_and_sees_a_later_edit(site):
+    site.db.session.add_all(site.Order(id=number, total=1) for number in range(2, 151))
+    site.db.session.commit()
+    orders = site.db.session.scalars(site.db.select(site.Order)).all()
+    with mock.patch.object(Session, "is_modified", autospec=True, side_effect=Session.is_modified) as compare:
+        for order in orders:
+            order.total = 1
+            site.scheduler.enqueue("mail")
+    orders[0].total = 2
+    site.scheduler.enqueue("waits")
+    assert (compare.call_count, site.stored()) == (150, ["mail"] * 150)
+
+
+ON_POSTGRESQL = {
+    "CALL place_order()": True,
+    "SELECT new_order()": True,
+    "WITH new AS (INSERT INTO orders VALUES (2) RETURNING id) SELECT * FROM new": True,
+    "TRUNCATE orders": True,
+    "SELECT * FROM orders FOR UPDATE": False,
+    "SELECT nextval('numbers')": False,
+    "DELETE FROM orders WHERE id = 404": False,
+    "WITH one AS (SELECT 'update it') SELECT * FROM one": False,
+    "SAVEPOINT own; SELECT new_order(); ROLLBACK TO own": False,
+}
+
+
+@pytest.mark.slow
+@pytest.mark.system
+def test_postgresql_is_asked_whether_the_session_has_written(subtests):
+    with postgres_server() as server:
+        server.sql(
+            "CREATE TABLE orders AS SELECT 1 AS id; CREATE SEQUENCE numbers",
+            "CREATE PROCEDURE place_order() LANGUAGE sql AS 'INSERT INTO orders VALUES (2)'",
+            "CREATE FUNCTION new_order() RETURNS int LANGUAGE sql AS 'INSERT INTO orders VALUES (2) RETURNING id'",
+        )
+        for driver, (statement, waits) in itertools.product(["psycopg", "psycopg2"], ON_POSTGRESQL.items()):
+            site = Site("plain scheduler", f"postgresql+{driver}://postgres@127.0.0.1:{server.port}/postgres")
+            with subtests.test(f"{driver}: {statement}"), site.app.app_context():
+                site.execute(statement)
+                site.scheduler.enqueue("mail")
+                stored = site.stored()
+                site.db.session.rollback()
+                site.db.engine.dispose()
+                assert stored == ([] if waits else ["mail"])
+
+
+def test_job_is_not_committed_ahead_of_the_rows_of_another_database(tmp_path):
+    app, url = Flask(__name__), f"sqlite:///{tmp_path}/shop.db"
+    app.config.update(SQLALCHEMY_DATABASE_URI=url, SQLALCHEMY_BINDS={"books": f"sqlite:///{tmp_path}/books.db"})
+    db, scheduler = SQLAlchemy(app), Scheduler(url)
+    with closing(scheduler.store), app.app_context():
+        event.listen(db.engines["books"], "commit", lambda _connection: 1 / 0)
+        for _ in range(10):  # The order of the two commits varies.
+            for engine in db.engines.values():
+                for statement in ("CREATE TABLE IF NOT EXISTS orders (id)", "INSERT INTO orders VALUES (1)"):
+                    db.session.execute(db.text(statement), bind_arguments={"bind": engine})
+            scheduler.enqueue("mail")
+            with pytest.raises(ZeroDivisionError):
+                db.session.commit()
+            db.session().invalidate()
+        assert list(scheduler.find_jobs()) == []
+        for engine in db.engines.values():
+            engine.dispose()
 
 
 def test_job_waits_for_a_commit_in_teardown_appcontext(site):
@@ -267,52 +344,6 @@ def test_job_of_a_context_whose_teardown_fails_is_named(site, caplog):
     assert (site.stored(), caplog.text.count(name)) == ([], 1)
 
 
-@pytest.mark.parametrize(
-    ("error", "expected"),
-    [
-        *((clean, ["mail"]) for clean in (None, SystemExit(0), Exit(0))),
-        *((error, []) for error in (SystemExit(1), Exit(1), KeyboardInterrupt(), ValueError())),
-    ],
-    ids=repr,
-)
-def test_end_of_a_context_stores_the_jobs_unless_it_fails(site, error, expected, caplog):
-    with suppress(SystemExit, Exit, KeyboardInterrupt, ValueError), site.app.app_context():
-        site.execute()
-        name = site.scheduler.enqueue("mail")
-        if error:
-            raise error
-    assert site.stored() == expected
-    assert caplog.text.count(name) == (0 if expected else 1)
-
-
-@pytest.mark.parametrize("ending", ["commit", "rollback", "raise"])
-def test_call_in_an_except_block_waits_but_outlasts_a_rollback(site, ending):
-    with suppress(LookupError), site.app.app_context():
-        site.execute()
-        site.scheduler.enqueue("earlier")
-        try:
-            raise LookupError
-        except LookupError:
-            site.scheduler.enqueue("report")
-            assert site.stored() == []
-            if ending == "raise":
-                raise
-        getattr(site.db.session, ending)()
-        assert "report" in site.stored()
-    assert site.stored() == (["earlier", "report"] if ending == "commit" else ["report"])
-
-
-def test_call_in_an_except_block_does_not_bring_back_a_withdrawn_job(site):
-    site.execute()
-    site.scheduler.put_job("mail", "mail", TOMORROW)
-    try:
-        raise LookupError
-    except LookupError:
-        site.scheduler.run_now("mail")
-    site.db.session.rollback()
-    assert site.stored() == []
-
-
 def test_jobs_of_a_commit_take_one_check_and_one_write(site):
     store = site.scheduler.store
     store.machine_clock = False  # As for a server, whose time can be estimated.
@@ -347,7 +378,7 @@ def test_sessions_leave_no_listener_on_a_connection_that_outlives_them(site):
         for _ in range(3):
             with Session(connection) as session:
                 session.execute(site.db.text("SELECT 1"))
-        assert len(connection.dispatch.before_cursor_execute) == 0
+        assert len(connection.dispatch.after_cursor_execute) == len(connection.dispatch.commit) == 0
 
 
 SCRIPT = """
@@ -379,7 +410,7 @@ def test_job_that_waits_at_exit_is_named_once_and_a_forked_child_does_not_wait(t
     url = f"sqlite:///{tmp_path}/jobs.db"
     script = subprocess.run([sys.executable, "-c", SCRIPT, url], capture_output=True, text=True, check=True)
     assert script.stderr.count(script.stdout.strip()) == 1
-    assert "commit or roll back before it" in script.stderr
+    assert "neither a commit nor a rollback" in script.stderr
     store = open_store(url)
     assert [job.handler for job in store.find_jobs()] == ["child"]
     store.close()
@@ -403,14 +434,6 @@ def test_thread_with_a_copy_of_g_decides_nothing(site, error):
     assert site.stored() == ["mail"]
 
 
-@pytest.mark.parametrize("statement", [b"UPDATE 'order' SET total = 2", object()], ids=["bytes", "driver's object"])
-def test_statement_that_is_no_text_reaches_the_driver_and_counts_as_a_change(site, statement):
-    with mock.patch.object(site.db.engine.dialect, "do_execute") as driver:
-        site.db.session.connection().exec_driver_sql(statement)
-    site.scheduler.enqueue("mail")
-    assert (driver.call_args.args[1], site.stored()) == (statement, [])
-
-
 def test_loop_that_edits_rows_searches_the_session_once(site):
     site.db.session.add_all(site.Order(id=number, total=1) for number in range(2, 20))
     site.db.session.commit()
@@ -419,18 +442,6 @@ def test_loop_that_edits_rows_searches_the_session_once(site):
             order.total = 2
             site.scheduler.enqueue("mail")
     assert (search.call_count, site.stored()) == (1, [])
-
-
-def test_loop_that_assigns_the_same_values_stops_comparing_them(site, monkeypatch):
-    monkeypatch.setattr(flask_sessions, "_MAX_COMPARED_OBJECTS", 3)
-    site.db.session.add_all(site.Order(id=number, total=1) for number in range(2, 20))
-    site.db.session.commit()
-    with mock.patch.object(Session, "is_modified", return_value=False) as compare:
-        for order in site.db.session.scalars(site.db.select(site.Order)).all():
-            order.total = 1
-            site.scheduler.enqueue("mail")
-    site.db.session.commit()
-    assert (compare.call_count, len(site.stored())) == (1 + 2 + 3, 19)
 
 
 def test_session_that_a_fixture_has_replaced_is_not_followed(site):
@@ -462,18 +473,6 @@ def test_get_or_create_follows_its_commit(site, is_valid):
         site.scheduler.enqueue("report")
         site.db.session.rollback()
     assert site.stored() == (["welcome"] if is_valid else ["report"])
-
-
-@pytest.mark.parametrize(("status", "warnings"), [(200, 0), (422, 1)])
-def test_refused_request_that_keeps_its_jobs_says_so(site, status, warnings, caplog):
-    @site.app.post("/")
-    def view():
-        site.execute()
-        site.scheduler.enqueue("mail")
-        return "", status
-
-    in_a_thread(partial(site.app.test_client().post, "/"))
-    assert (site.stored(), caplog.text.count("db.session.rollback()")) == (["mail"], warnings)
 
 
 def test_commit_keeps_its_jobs_although_a_listener_raises(site):
@@ -514,16 +513,6 @@ def test_full_redis_raises_before_the_commit_but_accepts_a_deletion(site, call):
         scheduler.delete_job("old")
         site.db.session.commit()
         assert list(store.find_jobs()) == []
-
-
-def test_g_of_a_class_without_a_hash_works_and_is_forgotten(site):
-    site.app.app_ctx_globals_class = type("Globals", (site.app.app_ctx_globals_class,), {"__hash__": None})
-    with site.app.app_context():
-        site.execute()
-        site.scheduler.enqueue("mail")
-        callbacks = weakref.ref(flask_sessions.current())
-    gc.collect()
-    assert (site.stored(), callbacks() in flask_sessions._by_context.values()) == (["mail"], False)
 
 
 @pytest.mark.parametrize("status", [200, 500])
@@ -571,16 +560,15 @@ def test_locked_sqlite_store_raises_before_the_commit(site, call, tmp_path):
 
 @pytest.mark.parametrize("call", ["enqueue", "put_job"])
 @pytest.mark.parametrize("database", ["sqlite:///{}/app.db", "sqlite:///file:{}/app.db?uri=true"])
-@pytest.mark.parametrize("change", ["added", "flushed", "flushed before the sessions were watched"])
+@pytest.mark.parametrize("change", ["added", "flushed", "no row", "flushed before the sessions were watched"])
 def test_call_does_not_wait_for_the_lock_of_its_own_session_on_a_shared_file(call, database, change, tmp_path):
     site = Site("plain scheduler", database.format(tmp_path))
     scheduler = Scheduler(f"sqlite:///{tmp_path}/app.db")
-    scheduler.store.probe()
     with closing(scheduler.store), site.app.app_context():
         site.db.create_all()
-        CHANGES[change.split()[0]](site)
+        (READS[change] if change in READS else CHANGES[change.split()[0]])(site)
         if change.endswith("watched"):
-            del site.db.session.info[flask_sessions._FACTS]
+            del site.db.session.info[flask_sessions._KEY]
         create_job(scheduler, call)
         site.db.session.commit()
         assert [job.handler for job in scheduler.store.find_jobs()] == ["mail"]
@@ -614,6 +602,6 @@ def test_no_signal_holds_a_receiver_weakly(site):
     receivers = []
     for signal in vars(flask.signals).values():
         receivers += getattr(signal, "receivers", {}).values()
-    assert {web_requests._begin, flask_sessions._on_request} <= set(receivers)
+    assert web_requests._begin in receivers
     weakly_held = [receiver() for receiver in receivers if isinstance(receiver, weakref.ref)]
     assert [function for function in weakly_held if function.__module__.startswith("leaselib")] == []

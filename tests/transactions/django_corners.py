@@ -1,6 +1,6 @@
 """Where Django's transaction meets pauses, waiting tries, a shared SQLite file, and a Django that lacks a private name.
 
-`test_django_enqueue.py` runs this in its own process.
+`test_django.py` runs this in its own process.
 """
 
 import logging
@@ -15,7 +15,7 @@ import pytest
 from django.conf import settings
 from django.db import connection, connections, transaction
 
-from leaselib import At, Cron, Scheduler, UnknownJobError
+from leaselib import At, Cron, Scheduler
 from leaselib._hosts import internals
 from leaselib.testing import Simulation
 
@@ -68,43 +68,6 @@ def simulation(scheduler):
 # Calls that act at once
 
 
-AT_ONCE = {
-    "pause": lambda scheduler: scheduler.pause("mail"),
-    "resume": lambda scheduler: scheduler.resume("mail"),
-    "run_now": lambda scheduler: scheduler.run_now("mail"),
-    "rerun": lambda scheduler: scheduler.rerun("mail"),
-    "reschedule": lambda scheduler: scheduler.reschedule("mail", NEXT_WEEK),
-    "store.pause": lambda scheduler: scheduler.store.pause("mail"),
-    "store.run_now": lambda scheduler: scheduler.store.run_now("mail"),
-    "store.reschedule": lambda scheduler: scheduler.store.reschedule("mail", NEXT_WEEK),
-}
-
-
-@ENDINGS
-@pytest.mark.parametrize("call", AT_ONCE)
-@pytest.mark.parametrize("withdrawal", ["cancel", "delete_job"])
-@pytest.mark.parametrize("state", ["waiting", "failed"])
-def test_call_on_a_withdrawn_job_raises_and_stores_nothing(scheduler, simulation, state, withdrawal, call, commits):
-    scheduler.put_job("mail", "mail", TOMORROW if state == "waiting" else At(NOW), kwargs={"is_rejected": True})
-    simulation.advance(5)
-    before = scheduler.get_job("mail")
-    with atomic(commits):
-        getattr(scheduler, withdrawal)("mail")
-        with pytest.raises(UnknownJobError, match="This transaction has deleted or cancelled job 'mail'"):
-            AT_ONCE[call](scheduler)
-        assert scheduler.store.get_job("mail") == before
-    assert scheduler.get_job("mail") == (None if commits else before)
-
-
-@pytest.mark.parametrize("withdrawal", ["cancel", "delete_job"])
-def test_store_withdraws_at_once_a_job_whose_deletion_waits(scheduler, withdrawal):
-    scheduler.put_job("mail", "mail", TOMORROW)
-    with atomic(commits=False):
-        scheduler.delete_job("mail")
-        getattr(scheduler.store, withdrawal)("mail")
-    assert scheduler.get_job("mail") is None
-
-
 @pytest.mark.parametrize("is_paused", [True, False])
 def test_changed_job_shows_a_later_pause_or_resume_of_all_jobs(scheduler, is_paused):
     scheduler.put_job("mail", "mail", TOMORROW)
@@ -138,9 +101,72 @@ def test_cancel_spares_a_job_that_has_become_recurring_before_the_commit(schedul
     scheduler.put_job("mail", "mail", TOMORROW)
     with transaction.atomic():
         scheduler.cancel("mail")
-        with mock.patch("leaselib.stores._base.write_waiting", return_value=None):  # As another request would.
+        with mock.patch("leaselib.stores._base.before_action", return_value=None):  # As another request would.
             scheduler.store.put_job("mail", "mail", Cron("0 9 * * *"))
     assert scheduler.get_job("mail") is not None
+
+
+@ENDINGS
+def test_extra_run_of_a_changed_job_starts_after_the_commit(scheduler, simulation, commits):
+    with atomic(commits):
+        scheduler.put_job("sync", "mail", Cron("0 0 1 1 *"))
+        assert scheduler.run_now("sync") == "queued"
+        simulation.advance(5)
+        assert scheduler.sent == []
+    simulation.advance(5)
+    assert scheduler.sent == (["sync"] if commits else [])
+
+
+def test_extra_run_that_cannot_start_after_the_commit_is_only_logged(scheduler, caplog):
+    with transaction.atomic():
+        scheduler.put_job("sync", "mail", Cron("0 0 1 1 *"))
+        scheduler.run_now("sync")
+        scheduler.delete_job("sync")
+        name = scheduler.enqueue("mail")
+    assert (list(describe(scheduler)), "could not start job 'sync'" in caplog.text) == ([name], True)
+
+
+@pytest.mark.parametrize("has_own_pause", ["stored", "put", "no"])
+def test_resume_of_a_changed_job_ends_only_one_pause(scheduler, has_own_pause):
+    scheduler.put_job("mail", "mail", TOMORROW, paused=has_own_pause == "stored")
+    scheduler.pause()
+    with transaction.atomic():
+        scheduler.put_job("mail", "mail", NEXT_WEEK, paused=True if has_own_pause == "put" else None)
+        scheduler.resume("mail")
+    job = scheduler.get_job("mail")
+    assert (job.paused, job.all_jobs_paused) == (False, has_own_pause != "no")
+    assert [entry.job for entry in scheduler.store.audit_log() if entry.action == "resume"] == ["mail"]
+
+
+@ENDINGS
+def test_checkpoint_waits_for_the_commit_and_its_jobs(scheduler, simulation, commits):
+    seen = []
+
+    @scheduler.handler
+    def import_rows(ctx):
+        def save(text, flush):
+            seen.append((len(list(scheduler.store.find_jobs(handler="mail"))), flush))
+
+        with mock.patch.object(type(ctx._handle), "checkpoint", side_effect=save), atomic(commits):
+            for row in range(3):
+                scheduler.enqueue("mail", delay="1h")
+                ctx.checkpoint(row, flush=row == 2)
+            with atomic(commits=False):
+                ctx.checkpoint("discarded")
+            assert seen == []
+
+    name = scheduler.enqueue(import_rows)
+    simulation.advance(5)
+    assert (scheduler.view(name).state, seen) == ("success", [(3, True)] if commits else [])
+
+
+def test_pause_of_a_new_job_outlasts_a_savepoint(scheduler):
+    with transaction.atomic():
+        scheduler.put_job("mail", "mail", TOMORROW, paused=False)
+        with atomic(commits=False):
+            scheduler.put_job("mail", "mail", NEXT_WEEK)
+            scheduler.pause("mail")
+    assert describe(scheduler) == {"mail": (TOMORROW.when, True)}
 
 
 def test_rollback_logs_the_jobs_that_it_withdraws(scheduler, caplog):
@@ -206,20 +232,6 @@ def save_row():
 
 def describe(scheduler):
     return {job.name: (job.schedule.when, job.paused) for job in scheduler.find_jobs()}
-
-
-@ENDINGS
-def test_pause_after_a_put_works_on_the_shared_file_and_outlasts_a_rollback(sharing, commits):
-    paused = {"new": (NEXT_WEEK.when, True), "old": (NEXT_WEEK.when, True)}
-    with atomic(commits):
-        save_row()
-        for name in ("old", "new"):
-            sharing.put_job(name, "mail", NEXT_WEEK)
-            sharing.pause(name)
-        sharing.pause(handler="sms")
-        assert describe(sharing) == paused
-    assert describe(sharing) == (paused if commits else {"old": (TOMORROW.when, True)})
-    assert list(sharing.store.paused_handlers()) == ["sms"]
 
 
 @pytest.mark.parametrize("actions", [("cancel", "pause"), ("pause", "cancel")], ids=" then ".join)
@@ -297,7 +309,10 @@ def hidden_from_leaselib(name):
         "commit_on_exit",
         "atomic_blocks",
         "_from_testcase",
+        "commit",
         "rollback",
+        "savepoint",
+        "savepoint_commit",
         "savepoint_rollback",
     ],
 )

@@ -1,4 +1,4 @@
-"""The jobs of one commit, with a separate store. `test_django_enqueue.py` runs this in its own process."""
+"""The jobs of one commit, with a separate store. `test_django.py` runs this in its own process."""
 
 import itertools
 import os

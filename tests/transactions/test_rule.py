@@ -1,0 +1,84 @@
+"""Run the table of the rule, and the tests of the last write, in each setup of a site."""
+
+import re
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support import nested, postgres_servers, redis_servers
+from tests.support.tiers import release_except
+from tests.support.web import Project
+
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
+
+ON_POSTGRESQL = ["django-postgres", "django-pgbouncer", "flask-postgres", "flask-pgbouncer", "flask-psycopg2"]
+SETUPS = [*ON_POSTGRESQL, *(f"{host}-{kind}" for host in ("django", "flask") for kind in ("file", "separate", "redis"))]
+
+
+@pytest.fixture
+def project(tmp_path, setup):
+    """A project whose store is its database, except in the setups `separate` and `redis`."""
+    project = Project(tmp_path)
+    host, kind = setup.split("-")
+    database = store = f"sqlite:///{tmp_path}/shop.db"
+    with ExitStack() as stack:
+        if kind == "separate":
+            store = f"sqlite:///{tmp_path}/jobs.db"
+        elif kind == "redis":
+            store = stack.enter_context(redis_servers.RedisServer()).url()
+        elif kind != "file":
+            project.server = server = stack.enter_context(postgres_servers.postgres_server())
+            project.environment["SHOP_ADMIN"] = server.url()
+            port = (
+                stack.enter_context(postgres_servers.pgbouncer(server, 8)).port if kind == "pgbouncer" else server.port
+            )
+            driver = "psycopg2" if kind == "psycopg2" else "psycopg"
+            database = store = f"postgresql+{driver}://postgres@127.0.0.1:{port}/postgres"
+        project.environment.update(SHOP_HOST=host, SHOP_DATABASE=database, SHOP_STORE=store)
+        yield project
+
+
+def run(subtests, project, name):
+    project.write("tests_of_shop.py", Path(__file__).with_name(name).read_text("utf-8"))
+    nested.run_pytest(subtests, project, "tests_of_shop.py")
+
+
+@pytest.mark.parametrize("setup", release_except(SETUPS, "django-pgbouncer", "flask-psycopg2", "flask-file"))
+def test_single_calls(project, subtests):
+    project.environment["SHOP_CALLS"] = "singles"
+    run(subtests, project, "rule_table.py")
+
+
+@pytest.mark.parametrize("setup", release_except(SETUPS, "django-file", "flask-separate"))
+def test_pairs_of_calls(project, subtests):
+    project.environment["SHOP_CALLS"] = "pairs"
+    run(subtests, project, "rule_table.py")
+
+
+@pytest.mark.parametrize("setup", release_except(ON_POSTGRESQL, "django-postgres", "flask-psycopg2"))
+def test_last_write(project, subtests):
+    run(subtests, project, "last_write.py")
+    assert "s3cret" not in (project.server.folder / "postgres.log").read_text()
+
+
+CHECK = """
+from leaselib import Scheduler
+from leaselib.cli import run_command
+from tests.transactions.sites import open_site
+
+with open_site() as site:
+    scheduler = Scheduler(site.store_url)
+    scheduler.store.ping()
+    run_command(["check"], site.store_url, scheduler=scheduler)
+"""
+
+
+@pytest.mark.parametrize("setup", release_except(SETUPS, "django-separate", "flask-file"))
+def test_check_says_whether_jobs_commit_with_the_rows(project, setup):
+    project.write("check.py", CHECK)
+    (line,) = [line for line in project.run("check.py").splitlines() if re.match(r"\w+ +transactions ", line)]
+    if setup.endswith(("separate", "redis")):
+        assert re.match(r"warning .* a crash can lose one; .* set LEASELIB", line)
+    else:
+        assert re.match(r"ok .* jobs commit with the application's rows", line)
