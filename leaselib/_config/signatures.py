@@ -8,10 +8,12 @@ be copied, so their lazy imports still run.
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
-from annotationlib import Format, call_annotate_function, get_annotations
+from annotationlib import Format, annotations_to_string, call_annotate_function, get_annotations
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from inspect import Parameter, Signature
 from types import FunctionType, MethodType
@@ -27,7 +29,10 @@ def signature_of(func: Callable[..., Any], *, follow_wrapped: bool = True) -> Si
     Other parameters are left alone, because the alias could be any word, as in `mode: Literal["Run", "Skip"]`.
     """
     copy = _with_text_annotations(func)
-    signature = inspect.signature(copy, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    try:
+        signature = inspect.signature(copy, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    except TypeError:  # This callable could not be copied, and has an annotation that Python cannot turn into text.
+        signature = inspect.signature(copy, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
     parameters = dict(signature.parameters)
     if "context" in parameters and _has_alias_of_context(parameters["context"], _module_variables(func)):
         parameters["context"] = parameters["context"].replace(annotation=CONTEXT_CLASS)
@@ -61,7 +66,25 @@ def _annotations(func: FunctionType) -> dict[str, str]:
     module = annotate.__globals__.copy()
     loaded = {name: value for name, value in module.items() if type(value).__name__ != "lazy_import"}
     annotate = FunctionType(annotate.__code__, loaded, None, annotate.__defaults__, annotate.__closure__)
-    return call_annotate_function(annotate, Format.STRING, owner=func)
+    with suppress(TypeError):  # Python cannot turn some expressions into text, such as an f-string or `**options`.
+        return call_annotate_function(annotate, Format.STRING, owner=func)
+    with suppress(OSError, SyntaxError, ValueError):  # The source is unavailable, or has changed.
+        return _annotations_in_source(inspect.unwrap(func))
+    with suppress(Exception):  # Annotations are the application's code. The parameters matter even without them.
+        return annotations_to_string(call_annotate_function(annotate, Format.FORWARDREF, owner=func))
+    return {}
+
+
+def _annotations_in_source(func: FunctionType) -> dict[str, str]:
+    """Return the annotations of a function's parameters as they are written in its file."""
+    lines, _ = inspect.findsource(func)
+    for node in ast.walk(ast.parse("".join(lines))):
+        if isinstance(node, ast.FunctionDef) and node.name == func.__code__.co_name:
+            first_line = (*node.decorator_list, node)[0].lineno
+            if first_line == func.__code__.co_firstlineno:
+                parameters = [child for child in ast.iter_child_nodes(node.args) if isinstance(child, ast.arg)]
+                return {one.arg: ast.unparse(one.annotation) for one in parameters if one.annotation is not None}
+    raise ValueError(f"The file no longer defines {func.__name__}.")
 
 
 def _has_alias_of_context(parameter: Parameter, module: dict[str, Any]) -> bool:
