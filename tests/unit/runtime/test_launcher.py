@@ -26,7 +26,14 @@ exec("def run(function): return function()", vars(gunicorn))
 
 # A worker's delay and the master's wait for its workers last until the script ends them.
 delays_may_end = threading.Event()
-receipt.clock = starting.clock = types.SimpleNamespace(sleep=lambda seconds: delays_may_end.wait())
+starting.clock = types.SimpleNamespace(sleep=lambda seconds: delays_may_end.wait())
+
+class ReceiptEvent(threading.Event):
+    def wait(self, timeout):
+        until(lambda: self.is_set() or delays_may_end.is_set())
+        return self.is_set()
+
+receipt.threading = types.SimpleNamespace(Event=ReceiptEvent)
 
 def end_delays():
     delays_may_end.set()
