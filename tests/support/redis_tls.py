@@ -71,11 +71,11 @@ class TlsProxy:
 class Certificates:
     """A temporary certificate authority, created with openssl."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, extension: str = "keyUsage=critical,keyCertSign,cRLSign") -> None:
         self.folder = folder
         self.authority = folder / "ca.pem"
         self._openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
-                      "-subj", "/CN=leaselib test authority", "-addext", "keyUsage=critical,keyCertSign,cRLSign",
+                      "-subj", "/CN=leaselib test authority", "-addext", extension,
                       "-keyout", "ca.key", "-out", "ca.pem")  # fmt: skip
 
     def issue(self, name: str, subject: str, *, days: int = 2) -> tuple[Path, Path]:

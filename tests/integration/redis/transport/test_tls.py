@@ -1,5 +1,6 @@
 """TLS connections to servers, sentinels and cluster nodes."""
 
+import re
 import shutil
 import ssl
 import subprocess
@@ -68,6 +69,17 @@ def test_certificate_must_match_the_name_rather_than_its_address(certificates, t
     store = connect(f"rediss://db.test:{tls_port}?ssl_ca_certs={certificates.authority}")
     assert_permanent(store.ping, "certificate verification.*db.test")
     assert resolver.lookups == 1
+
+
+@pytest.mark.parametrize("flaw", ["nsComment=It has no key usage", "basicConstraints=CA:TRUE"])
+def test_authority_that_fails_the_strict_check_gets_advice_that_works(flaw, tmp_path, connect):
+    certificates = Certificates(tmp_path, flaw)
+    with tls_server(*certificates.issue("valid", "IP:127.0.0.1"), certificates.authority) as (_, port):
+        url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={certificates.authority}"
+        error = assert_permanent(connect(url).ping, "strict X.509 rules")
+        (parameter,) = re.findall(r"add \?(\w+=\w+)", str(error))
+        assert connect(f"{url}&{parameter}").ping()
+        assert_permanent(connect(f"rediss://127.0.0.1:{port}?{parameter}").ping, "authority is unknown")
 
 
 def test_expired_certificate_is_rejected(certificates, connect):
