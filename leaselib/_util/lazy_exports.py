@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from importlib import import_module
 
+from leaselib._util.eager_imports import eager_imports
 from leaselib._util.fork_lock import without_forks
 
 
@@ -22,10 +23,10 @@ def lazy_exports(package: str, modules: Mapping[str, str]) -> Callable[[str], ob
 
     def get_attribute(name: str) -> object:
         if name in modules:
-            with without_forks():
+            with without_forks(), eager_imports():
                 return getattr(import_module(modules[name]), name)
         if f"{package}.{name}" in modules.values():
-            with without_forks():
+            with without_forks(), eager_imports():
                 return import_module(f"{package}.{name}")
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
 

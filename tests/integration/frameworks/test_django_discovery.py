@@ -1,5 +1,7 @@
 """Which modules of a Django project leaselib imports, and the warning about a job that only the URLs import."""
 
+import re
+
 import pytest
 
 from tests.support.web import Project
@@ -114,3 +116,42 @@ def test_job_that_only_the_urls_import_gets_a_warning_whose_advice_works(project
     assert ("Add `import shop.cron` to the jobs.py" in project.run("django", "check")) == (module == "cron")
     project.write("shop/jobs.py", f"import shop.{module}")
     assert "only your URLs" not in project.run("django", "check")
+
+
+def test_jobs_are_found_with_lazy_imports(project):
+    project.environment["PYTHON_LAZY_IMPORTS"] = "all"
+    project.write("shop/jobs.py", "import shop.prices")
+    project.write("shop/prices.py", JOB)
+    project.write("blog/tasks.py", "lazy " + JOB.lstrip().replace("refresh", "publish"))
+    list_jobs = "from leaselib.integrations.django import scheduler; print(sorted(scheduler.jobs))"
+    assert "['publish', 'refresh']" in project.run("django", "shell", "-c", list_jobs)
+
+
+PUTS_WHILE_LOADING = """
+from leaselib import Every
+from leaselib.integrations.django import scheduler
+
+scheduler.put_job("digest", "digest", Every(days=1))
+"""
+TESTS = """
+from django.test import SimpleTestCase
+from leaselib.integrations.django import scheduler
+
+scheduler.put_job("collected", "digest", scheduler.get_job("digest").schedule)
+
+class First(SimpleTestCase):
+    def test_job_exists(self):
+        assert scheduler.get_job("digest")
+
+class Second(First): ...
+"""
+
+
+@pytest.mark.parametrize(
+    "command", ["django test --parallel 2", "pytest -p no:cacheprovider shop/tests.py"], ids=["parallel", "pytest"]
+)
+def test_job_that_is_put_while_a_test_runner_loads_the_project_misses_the_real_store(project, command):
+    project.write("shop/jobs.py", PUTS_WHILE_LOADING)
+    project.write("shop/tests.py", TESTS)
+    assert re.search("Ran 2 tests|2 passed", project.run(*command.split()))
+    assert not (project.folder / "jobs.db").exists()

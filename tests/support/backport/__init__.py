@@ -14,7 +14,7 @@ import ast
 import shutil
 from pathlib import Path
 
-SUBSTITUTED_NAMES = {"frozendict", "sentinel", "get_lazy_imports", "set_lazy_imports"}
+SUBSTITUTED_NAMES = {"frozendict", "sentinel", "lazy_modules", "get_lazy_imports", "set_lazy_imports"}
 SUBSTITUTES_MODULE = "_substitutes"
 """The name of `substitutes` in the copy. It is inside the package, so that every installation includes it."""
 

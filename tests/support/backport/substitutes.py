@@ -45,3 +45,4 @@ class sentinel:
 if sys.version_info < (3, 15):  # noqa: UP036
     builtins.frozendict, builtins.sentinel = frozendict, sentinel
     sys.get_lazy_imports, sys.set_lazy_imports = lambda: "normal", lambda mode: None
+    sys.lazy_modules = set()
