@@ -80,7 +80,7 @@ def _annotations_in_source(func: FunctionType) -> dict[str, str]:
     lines, _ = inspect.findsource(func)
     for node in ast.walk(ast.parse("".join(lines))):
         if isinstance(node, ast.FunctionDef) and node.name == func.__code__.co_name:
-            first_line = (*node.decorator_list, node)[0].lineno
+            first_line = node.decorator_list[0].lineno if node.decorator_list else node.lineno
             if first_line == func.__code__.co_firstlineno:
                 parameters = [child for child in ast.iter_child_nodes(node.args) if isinstance(child, ast.arg)]
                 return {one.arg: ast.unparse(one.annotation) for one in parameters if one.annotation is not None}
