@@ -12,8 +12,8 @@ from __future__ import annotations
 import mmap
 import os
 import threading
+from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 from leaselib._hosts.gevent import has_gevent_threads
@@ -21,7 +21,7 @@ from leaselib._util import clock, threads
 from leaselib._util.logs import get_logger
 
 WAIT_S = 30
-MAX_PAUSE_WAIT_MS = 1_000
+MAX_CANCEL_WAIT_MS = 1_000
 """How long a fork waits for the thread to end. A log handler may block it."""
 
 _log = get_logger("leaselib.scheduler")
@@ -50,8 +50,7 @@ class StartReceipt:
         self._waiting_pid: int | None = None
         self._deadline_ms = 0
         self._is_checked = False
-        self._thread: threading.Thread | None = None
-        self._must_pause = threading.Event()
+        self._timer: _Timer | None = None
 
     @property
     def is_signed(self) -> bool:
@@ -73,38 +72,21 @@ class StartReceipt:
             self._waiting_pid = os.getpid()
             self._deadline_ms = clock.SYSTEM.boot_ms() + WAIT_S * 1000
             self._is_checked = False
-            self._start_thread()
+            self._timer = _Timer(self._deadline_ms, self._check)
             _awaited.append(self)
 
-    def _start_thread(self) -> None:
-        self._must_pause = threading.Event()
-        self._thread = threads.spawn("receipt", partial(self._check_at_deadline, self._must_pause))
-
     def _pause(self) -> None:
-        thread = self._thread
-        if thread is None or not self.is_awaited_here:
-            return
-        self._thread = None
-        self._must_pause.set()
-        give_up_ms = clock.SYSTEM.boot_ms() + MAX_PAUSE_WAIT_MS
-        thread.join(MAX_PAUSE_WAIT_MS / 1000)
-        # Python asks the kernel for the number of threads, and Linux still counts one for a moment after `join`.
-        while Path(f"/proc/self/task/{thread.native_id}").exists() and clock.SYSTEM.boot_ms() < give_up_ms:
-            clock.sleep(0.001)
+        if self._timer is not None and self.is_awaited_here:
+            timer, self._timer = self._timer, None
+            timer.cancel()
 
     def _resume(self) -> None:
-        if self._thread is None and self.is_awaited_here and not self._is_checked:
+        if self._timer is None and self.is_awaited_here and not self._is_checked:
             with suppress(RuntimeError):  # No thread can be started, which only costs the check.
-                self._start_thread()
-
-    def _check_at_deadline(self, must_pause: threading.Event) -> None:
-        # Wait once instead of polling, because each wake-up takes the GIL. uWSGI forks from C code, possibly while
-        # this thread holds the GIL. The worker would then inherit the GIL in a locked state, and could hang.
-        if not must_pause.wait(clock.SYSTEM.seconds_until(self._deadline_ms)):
-            self._is_checked = True
-            self._check()
+                self._timer = _Timer(self._deadline_ms, self._check)
 
     def _check(self) -> None:
+        self._is_checked = True
         # Check the process again. Under gevent this thread is a greenlet, so it also continues in each fork.
         if self.is_awaited_here and not self.is_signed:
             _log.error(
@@ -115,3 +97,40 @@ class StartReceipt:
                 os.getpid(),
                 WAIT_S,
             )
+
+
+class _Timer:
+    """Calls a function at a deadline, in a thread that a fork hook can end and replace without causing a warning.
+
+    Python asks the kernel for the number of threads before the hooks that follow a fork. If that fails, as it does once
+    gunicorn has set its process title, Python counts the threads of `threading` after those hooks.
+    """
+
+    def __init__(self, deadline_ms: int, function: Callable[[], None]) -> None:
+        self._is_cancelled = threading.Event()
+        self._has_begun = threading.Event()
+        self._has_ended = threading.Event()
+        self._native_id: int | None = None
+        threads.spawn_unlisted(lambda: self._run(deadline_ms, function))
+        if not has_gevent_threads():  # Waiting for a greenlet would run the others.
+            self._has_begun.wait()  # Otherwise, the thread could take the GIL just as uWSGI forks.
+
+    def cancel(self) -> None:
+        """End the thread, and wait until it is gone."""
+        self._is_cancelled.set()
+        give_up_ms = clock.SYSTEM.boot_ms() + MAX_CANCEL_WAIT_MS
+        self._has_ended.wait(MAX_CANCEL_WAIT_MS / 1000)
+        # Linux still counts a thread for a moment after its function has returned.
+        while Path(f"/proc/self/task/{self._native_id}").exists() and clock.SYSTEM.boot_ms() < give_up_ms:
+            clock.sleep(0.001)
+
+    def _run(self, deadline_ms: int, function: Callable[[], None]) -> None:
+        self._native_id = threading.get_native_id()
+        self._has_begun.set()
+        try:
+            # Wait once instead of polling, because each wake-up takes the GIL. uWSGI forks from C code, possibly while
+            # this thread holds the GIL. The worker would then inherit the GIL in a locked state, and could hang.
+            if not self._is_cancelled.wait(clock.SYSTEM.seconds_until(deadline_ms)):
+                function()
+        finally:
+            self._has_ended.set()

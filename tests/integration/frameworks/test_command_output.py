@@ -109,7 +109,7 @@ def test_check_for_jobs_starts_no_polling_thread_in_a_servers_master(project):
     project.append("app.py", THREAD_REPORT)
     with project.running("gunicorn", "--preload", "--bind", f"127.0.0.1:{free_port()}", "app:app"):
         until(lambda: "found no jobs" in project.output(), "the worker's warning", 40)
-    assert "Threads: ['leaselib-receipt']" in project.output()  # That one only sleeps, and holds no lock.
+    assert "Threads: []" in project.output()
 
 
 @pytest.mark.system

@@ -1,5 +1,6 @@
 """A master reports once that no worker has started the jobs."""
 
+import sys
 from unittest import mock
 
 import pytest
@@ -11,9 +12,8 @@ from tests.system.scripts import run_script
 @pytest.mark.parametrize(("meanwhile", "errors"), [("nothing", 1), ("signed", 0), ("forked", 0)])
 def test_only_the_master_reports_an_unsigned_receipt(monkeypatch, caplog, meanwhile, errors):
     checks = []
-    monkeypatch.setattr(receipt, "WAIT_S", 0)
     monkeypatch.setattr(receipt, "_awaited", [])
-    monkeypatch.setattr(receipt, "threads", mock.Mock(spawn=lambda name, check: checks.append(check)))
+    monkeypatch.setattr(receipt, "_Timer", lambda deadline_ms, check: checks.append(check))
     start = receipt.StartReceipt()
     start.expect()
     start.expect()
@@ -44,12 +44,15 @@ def fork_workers():
 
 for _ in range(2):  # The second round comes after the check.
     fork_workers()
-    until(lambda: threading.active_count() == 1)
+    until(lambda: len(os.listdir("/proc/self/task")) == 1)
 """
 
 
 @pytest.mark.slow
 @pytest.mark.system
-def test_master_forks_without_a_warning_and_still_reports_once(tmp_path):
-    outcome = run_script(tmp_path, FORKING_MASTER)
+@pytest.mark.skipif(sys.platform != "linux", reason="The script uses /proc.")
+@pytest.mark.parametrize("title", ["python", "gunicorn: master"])  # A space changes how Python counts threads.
+def test_master_forks_without_a_warning_and_still_reports_once(tmp_path, title):
+    set_title = f"with open('/proc/self/comm', 'w') as file: file.write({title!r})"
+    outcome = run_script(tmp_path, set_title, FORKING_MASTER)
     assert (outcome.status, outcome.output.count("No jobs run yet")) == (0, 1), outcome.output

@@ -28,18 +28,15 @@ exec("def run(function): return function()", vars(gunicorn))
 delays_may_end = threading.Event()
 starting.clock = types.SimpleNamespace(sleep=lambda seconds: delays_may_end.wait())
 
-class ReceiptEvent(threading.Event):
-    def wait(self, timeout):
-        until(lambda: self.is_set() or delays_may_end.is_set())
-        return self.is_set()
-
-receipt.threading = types.SimpleNamespace(Event=ReceiptEvent)
+receipt.WAIT_S = 3600
 
 def end_delays():
     delays_may_end.set()
     for thread in threading.enumerate():
-        if thread.name in ("leaselib-delayed-start", "leaselib-receipt"):
+        if thread.name == "leaselib-delayed-start":
             thread.join()
+    for awaited in receipt._awaited:
+        awaited._check()
 
 def load_application(url="sqlite:///jobs.db"):
     global scheduler
