@@ -21,11 +21,11 @@ _WRITING_STATEMENT = re.compile(
 )
 _WRITING_COMMANDS = ("INSERT", "UPDATE", "DELETE", "MERGE")
 _IN_TRANSACTION = 2  # libpq's status of a transaction that is open and has not failed.
-_HAS_ID = "SELECT pg_catalog.txid_current_if_assigned() IS NOT NULL"
+_HAS_ID = "SELECT WHERE pg_catalog.txid_current_if_assigned() IS NOT NULL"
 # A transaction gets an ID at its first write, but also for SELECT FOR UPDATE, and keeps it after the rollback of a
 # savepoint. Only a write that has not been rolled back also holds a lock of one of these modes on a table.
 _HAS_WRITE_LOCK = """
-    SELECT EXISTS (
+    SELECT WHERE EXISTS (
         SELECT FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_class c ON c.oid = l.relation
         WHERE l.pid = pg_catalog.pg_backend_pid() AND c.relkind IN ('r', 'p', 'f')
             AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock'))
@@ -54,17 +54,25 @@ class Writes:
         self._driver_connection = connection.connection.driver_connection
         self._writing_statements = 0
         self._has_tried_to_write = False
+        # PostgreSQL's locks prove a write only if nothing else explains them, such as a test's enclosing transaction.
+        self._may_ask = self._is_postgresql() and self._status() != _IN_TRANSACTION
+        self._answer: bool | None = None  # It holds until the next statement.
         self._discarded = self._count()  # What `_count` has from earlier transactions and rolled-back savepoints.
 
     def allow_for_earlier_writes(self) -> None:
         """Note that the transaction began before it was watched. PostgreSQL can still be asked."""
         self._discarded = 0
+        self._may_ask = self._is_postgresql()
         self._writing_statements = 0 if self._driver else 1
 
     def note_statement(self, _connection: object, cursor: Any, statement: object, *_rest: object) -> None:
         """Count a statement that has written. On PostgreSQL, that saves the question."""
-        if self._driver in ("psycopg", "psycopg2"):
+        self._answer = None
+        if self._is_postgresql():
             is_write = (cursor.statusmessage or "").startswith(_WRITING_COMMANDS)
+            if is_write and cursor.rowcount == 0:
+                self._may_ask = False  # It has taken the lock of a write, without making one.
+            is_write |= cursor.statusmessage == "CALL" and not self._may_ask
         else:
             is_write = _WRITING_STATEMENT.match(str(statement)) is not None
         self._has_tried_to_write |= is_write
@@ -82,6 +90,7 @@ class Writes:
     def roll_back_to(self, pending: int) -> None:
         """Forget the writes since `pending()` had this value."""
         self._discarded = self._count() - pending
+        self._answer = None
 
     def exist(self) -> bool:
         """Return whether a commit would save anything. On PostgreSQL, this can take a round trip."""
@@ -89,13 +98,30 @@ class Writes:
             return self._writing_statements > 0
         if self._driver == "sqlite3":
             return bool(self._driver_connection.in_transaction) and self.pending() > 0
-        if not self._driver or self._driver_connection.info.transaction_status > _IN_TRANSACTION:
+        if not self._driver or self._status() > _IN_TRANSACTION:
             return self.pending() > 0
-        is_open = self._driver_connection.info.transaction_status == _IN_TRANSACTION
-        return is_open and (self.pending() > 0 or (self._ask(_HAS_ID) and self._ask(_HAS_WRITE_LOCK)))
+        return self._status() == _IN_TRANSACTION and (self.pending() > 0 or self._ask_postgresql())
 
-    def _ask(self, query: str) -> bool:
-        return bool(self.connection.exec_driver_sql(query).scalar())
+    def _ask_postgresql(self) -> bool:
+        """Ask on the driver's connection, so that the application's listeners see no statement of ours."""
+        if self._may_ask and self._answer is None:
+            try:
+                self._answer = self._select(_HAS_ID) and self._select(_HAS_WRITE_LOCK)
+            except self.connection.dialect.loaded_dbapi.Error:
+                if not self._driver_connection.closed:  # A lost transaction has nothing left to commit.
+                    raise
+        return bool(self._answer)
+
+    def _select(self, query: str) -> bool:
+        with self._driver_connection.cursor() as cursor:
+            cursor.execute(query)
+            return bool(cursor.rowcount)
+
+    def _is_postgresql(self) -> bool:
+        return self._driver in ("psycopg", "psycopg2")
+
+    def _status(self) -> int:
+        return int(self._driver_connection.info.transaction_status)
 
     def _count(self) -> int:
         if self._driver == "sqlite3" and not self.connection.invalidated:

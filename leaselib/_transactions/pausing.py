@@ -70,12 +70,12 @@ def add_to_waiting_changes(
         # A second resume would go on to exempt the job from a pause of all jobs.
         return repetition.only_if(has_own_pause) if action.ends_own_pause else repetition
 
-    def repeat() -> None:
+    def defer_again() -> None:
         if journal.has_waiting_changes(store.client, name):
             with _logging_errors(action):
-                Deferrer(target, Route(store, None, None)).defer([Deferred(name, prepare, repeat=repeat)])
+                Deferrer(target, Route(store, None, None)).defer([Deferred(name, prepare, defer_again=defer_again)])
 
-    deferrer.defer([Deferred(name, prepare, repeat=repeat if route.connection is None else None)])
+    deferrer.defer([Deferred(name, prepare, defer_again=defer_again if route.connection is None else None)])
     return action._replace(write=write) if acts_now else None
 
 
@@ -89,7 +89,7 @@ def write_under_own_lock(action: PauseOrResume, store: BoundStore, wake: Callabl
     is_for_all_jobs = name is None and action.handler is None  # That action takes no connection.
     # A job that its caller has written with `connection=` stays part of that transaction.
     has_joined = journal.joined_connection(client, name) and not journal.has_repeated_change(client, name)
-    holder = None if is_for_all_jobs or has_joined else hosts.sqlite_lock_holder(store)
+    holder = None if is_for_all_jobs or has_joined else hosts.take_sqlite_lock(store)
     if holder is None:
         return False
 

@@ -1,8 +1,8 @@
 """Decide where one call of a scheduler writes: in the store at once, on the caller's connection, or at a commit.
 
 A job *joins* a transaction if the caller passes its connection. The job is then written at once, and stays locked until
-the commit. No call joins by itself, because that lock would block the job's heartbeats, and two requests that change
-the same jobs could deadlock.
+the commit. Other calls wait if they can, because that lock would block the job's heartbeats, and two requests that
+change the same jobs could deadlock.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Route:
         on PostgreSQL uses the store's, because the session's driver may be psycopg2.
         """
         if self._store.has_one_writer:
-            return hosts.sqlite_lock_holder(self._store)
+            return hosts.take_sqlite_lock(self._store)
         return self.django_connection()
 
     def django_connection(self) -> Any | None:

@@ -17,7 +17,7 @@ from django.db import connection, connections, transaction
 
 from leaselib import At, Cron, Scheduler
 from leaselib._hosts import internals
-from leaselib.testing import Simulation
+from leaselib.testing import FakeContext, Simulation
 
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
 django.setup()
@@ -158,6 +158,24 @@ def test_checkpoint_waits_for_the_commit_and_its_jobs(scheduler, simulation, com
     name = scheduler.enqueue(import_rows)
     simulation.advance(5)
     assert (scheduler.view(name).state, seen) == ("success", [(3, True)] if commits else [])
+
+
+def test_checkpoint_survives_a_later_savepoint_and_a_callback_that_raises():
+    context = FakeContext()
+    with suppress(ZeroDivisionError), transaction.atomic():
+        transaction.on_commit(lambda: 1 / 0)
+        context.checkpoint(1)
+        savepoint = transaction.savepoint_create()
+        context.checkpoint(2)
+        transaction.savepoint_rollback(savepoint)
+    assert context.checkpoints == [1]
+
+
+def test_closing_the_connection_logs_what_it_withdraws(scheduler, caplog):
+    with transaction.atomic():
+        name = scheduler.enqueue("mail")
+        connection.close()
+    assert (describe(scheduler), caplog.text.count(name)) == ({}, 1)
 
 
 def test_pause_of_a_new_job_outlasts_a_savepoint(scheduler):
@@ -309,7 +327,9 @@ def hidden_from_leaselib(name):
         "commit_on_exit",
         "atomic_blocks",
         "_from_testcase",
+        "close",
         "commit",
+        "savepoint_state",
         "rollback",
         "savepoint",
         "savepoint_commit",

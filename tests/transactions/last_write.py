@@ -88,7 +88,32 @@ def test_job_that_is_newer_than_the_snapshot_fails_no_commit(site, scheduler, le
         scheduler.enqueue("receipt", at=day(4).when)
     assert read() == {"receipt": day(4)} | ({"mail": day(3)} if call == "put_job" else {})
     assert "receipt" in at_commit[0]
-    assert rival != "does nothing" or at_commit == [read()]
+    assert (at_commit == [read()]) is (rival == "does nothing" and level != "SERIALIZABLE")
+
+
+def test_unrelated_requests_do_not_fail_each_other_at_serializable(site, scheduler):
+    together = threading.Barrier(3)
+
+    def request(number):
+        for round_ in range(5):
+            with site.outer_block(lambda: None):
+                site.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+                site.execute("INSERT INTO orders VALUES (NULL)")
+                scheduler.put_job(f"mail:{number}:{round_}", "mail", day(1))
+                together.wait(30)
+
+    in_threads(site, request, 3)
+    assert len(list(scheduler.find_jobs())) == 15
+
+
+@pytest.mark.parametrize("store", ["shared", "separate"])
+def test_commit_that_postgresql_turns_into_a_rollback_stores_no_job(site, scheduler, store, caplog):
+    scheduler = scheduler if store == "shared" else Scheduler("memory://")
+    with site.transaction():
+        name = scheduler.enqueue("mail")
+        with pytest.raises(FAILED_COMMIT):
+            site.execute("SELECT 1 / 0")
+    assert (list(scheduler.find_jobs()), caplog.text.count(name)) == ([], 1)
 
 
 @pytest.mark.parametrize("call", ["enqueue", "put_job"])

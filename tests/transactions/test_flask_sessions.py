@@ -20,7 +20,7 @@ from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import event
 from sqlalchemy.exc import IntegrityError
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from leaselib import At, ConfigurationError, Scheduler, StoreError, open_store
 from leaselib._hosts import flask_sessions, web_requests
@@ -29,6 +29,7 @@ from leaselib.testing import FakeContext
 from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.typed_arguments import TYPED
+from tests.support.waiting import until
 
 TOMORROW = At(datetime.now(UTC) + timedelta(days=1))
 
@@ -251,6 +252,8 @@ ON_POSTGRESQL = {
     "SELECT nextval('numbers')": False,
     "DELETE FROM orders WHERE id = 404": False,
     "WITH one AS (SELECT 'update it') SELECT * FROM one": False,
+    "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404": False,
+    "DELETE FROM orders WHERE id = 404 | CALL place_order()": True,
     "SAVEPOINT own; SELECT new_order(); ROLLBACK TO own": False,
 }
 
@@ -267,12 +270,50 @@ def test_postgresql_is_asked_whether_the_session_has_written(subtests):
         for driver, (statement, waits) in itertools.product(["psycopg", "psycopg2"], ON_POSTGRESQL.items()):
             site = Site("plain scheduler", f"postgresql+{driver}://postgres@127.0.0.1:{server.port}/postgres")
             with subtests.test(f"{driver}: {statement}"), site.app.app_context():
-                site.execute(statement)
+                for each in statement.split(" | "):
+                    site.execute(each)
                 site.scheduler.enqueue("mail")
                 stored = site.stored()
                 site.db.session.rollback()
                 site.db.engine.dispose()
                 assert stored == ([] if waits else ["mail"])
+
+        site = Site("plain scheduler", f"postgresql+psycopg://postgres@127.0.0.1:{server.port}/postgres")
+        with site.app.app_context():
+            with subtests.test("inside a fixture's transaction"), site.db.engine.connect() as outer, outer.begin():
+                session = scoped_session(sessionmaker(bind=outer, join_transaction_mode="create_savepoint"))
+                with mock.patch.object(site.db, "session", session):
+                    site.execute("INSERT INTO orders VALUES (2)")
+                    session.commit()
+                    site.execute("SELECT * FROM orders")
+                    site.scheduler.enqueue("mail")
+                    session.remove()
+                assert site.stored() == ["mail"]
+            with subtests.test("after the connection is lost"):
+                process = site.db.session.scalar(site.db.text("SELECT pg_backend_pid()"))
+                server.sql(f"SELECT pg_terminate_backend({process})")
+                until(lambda: not server.sql(f"SELECT pid FROM pg_stat_activity WHERE pid = {process}"))
+                site.scheduler.enqueue("notice")
+                site.db.session().invalidate()
+                assert "notice" in site.stored()
+            site.db.engine.dispose()
+
+
+def test_second_bind_to_the_same_file_keeps_what_follows_the_last_write(tmp_path):
+    app, url = Flask(__name__), f"sqlite:///{tmp_path}/shop.db"
+    app.config.update(SQLALCHEMY_DATABASE_URI=url, SQLALCHEMY_BINDS={"reader": url})
+    db, scheduler = SQLAlchemy(app), Scheduler(url)
+    scheduler.put_job("remind", "mail", TOMORROW)
+    with closing(scheduler.store), app.app_context():
+        db.session.execute(db.text("CREATE TABLE orders (id)"))
+        for number in range(8):  # The order of the two commits varies.
+            db.session.execute(db.text("SELECT 1"), bind_arguments={"bind": db.engines["reader"]})
+            db.session.execute(db.text("INSERT INTO orders VALUES (1)"))
+            scheduler.reschedule("remind", At(TOMORROW.when + timedelta(days=1 + number)))
+            db.session.commit()
+        assert len(scheduler.store.audit_log()) == 8
+        for engine in db.engines.values():
+            engine.dispose()
 
 
 def test_job_is_not_committed_ahead_of_the_rows_of_another_database(tmp_path):

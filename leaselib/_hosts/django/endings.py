@@ -32,6 +32,7 @@ class Endings:
         rollbacks = "notice the changes of jobs that a rollback withdraws"
         self._wrap("commit", self._commit, "store jobs together with the rows of their transaction")
         self._wrap("rollback", self._rollback, rollbacks)
+        self._wrap("close", self._close, rollbacks)
         self._sees_savepoints = self._wrap("savepoint", self._savepoint, rollbacks)
         self._wrap("savepoint_commit", self._savepoint_commit, rollbacks)
         self._wrap("savepoint_rollback", self._savepoint_rollback, rollbacks)
@@ -64,7 +65,10 @@ class Endings:
         try:
             with self._connection.wrap_database_errors:
                 for database, connection in self._transaction.connections():
-                    self._observer.before_commit(self._transaction, database, Committing(connection.connection))
+                    if (committing := Committing(connection.connection)).is_aborted:
+                        self._report(self._remove_callbacks(0), "The failure of a statement in", _log.warning)
+                    else:
+                        self._observer.before_commit(self._transaction, database, committing)
         except LeaselibError as error:
             raise import_module("django.db").OperationalError(f"{ROLLED_BACK} {error}") from error
 
@@ -83,6 +87,14 @@ class Endings:
             if not self._is_open():
                 self._report(before)
 
+    def _close(self, close: Callable[[], None]) -> None:
+        before = self._transaction.entries
+        try:
+            close()
+        finally:
+            if before and not self._transaction.entries:
+                self._report(before, "Closing the connection to", _log.warning)
+
     def _savepoint(self, create: Callable[[], str]) -> str:
         savepoint = create()
         self._earlier_callbacks[savepoint] = len(self._transaction.entries)
@@ -96,13 +108,18 @@ class Endings:
         """Discard our callbacks since the savepoint. Django does so only if it is the savepoint of an `atomic()`."""
         before = self._transaction.entries
         roll_back(savepoint)
-        remaining = self._transaction.entries
         # An unknown savepoint is older than our first callback.
-        count = self._earlier_callbacks.get(savepoint, 0) if self._sees_savepoints else len(remaining)
-        if later := before[count:]:
-            remaining[count:] = [entry for entry in remaining[count:] if not isinstance(entry[1], Callback)]
-            self._report(later)
+        count = self._earlier_callbacks.get(savepoint, 0) if self._sees_savepoints else len(self._transaction.entries)
+        self._remove_callbacks(count)
+        self._report(before[count:])
 
-    def _report(self, discarded: list[Any]) -> None:
-        log = partial(_log.info, "A rollback of database %r has withdrawn %s.", self._transaction.name)
-        self._observer.after_discard([entry[1] for entry in discarded], log)
+    def _remove_callbacks(self, start: int) -> list[Any]:
+        """Remove our callbacks from a position of Django's list onwards, and return the entries that were there."""
+        entries = self._transaction.entries
+        later = entries[start:]
+        entries[start:] = [entry for entry in later if not isinstance(entry[1], Callback)]
+        return later
+
+    def _report(self, discarded: list[Any], cause: str = "A rollback of", log: Callable[..., None] = _log.info) -> None:
+        log_changes = partial(log, "%s database %r has withdrawn %s.", cause, self._transaction.name)
+        self._observer.after_discard([entry[1] for entry in discarded], log_changes)

@@ -17,35 +17,42 @@ _SERIALIZATION_FAILURE = "40001"
 # Deferred foreign keys lock rows too, so they are checked first.
 #
 # A job without a row is locked by inserting one. Others wait for that insertion even if the row is deleted again.
-# The INSERT also fails if a row is newer than the snapshot of a transaction at REPEATABLE READ or SERIALIZABLE.
+# The INSERT also fails if a row is newer than the snapshot of a transaction at REPEATABLE READ.
+#
+# At SERIALIZABLE, nothing is locked. Reading jobs there would make unrelated transactions fail, because PostgreSQL
+# tracks reads by the page of an index.
 _LOCK = sql.SQL("""
     SET CONSTRAINTS ALL IMMEDIATE;
     SELECT pg_catalog.set_config('lock_timeout', {timeout_ms}, true)
     WHERE pg_catalog.current_setting('lock_timeout') = '0';
     SAVEPOINT leaselib_lock;
     INSERT INTO {schema}.jobs AS j (namespace, job, fence, kept)
-    SELECT {namespace}, name, 0, 0 FROM pg_catalog.unnest({names}::text[]) name ORDER BY name COLLATE "C"
+    SELECT {namespace}, name, 0, 0 FROM pg_catalog.unnest({names}::text[]) name
+    WHERE {can_lock} ORDER BY name COLLATE "C"
     ON CONFLICT (namespace, job) DO UPDATE SET kept = j.kept WHERE false;
     DELETE FROM {schema}.jobs j
-    WHERE j.namespace = {namespace} AND j.job = ANY ({names}::text[])
+    WHERE {can_lock} AND j.namespace = {namespace} AND j.job = ANY ({names}::text[])
         AND j.notes = '{{}}' AND j.fence = 0 AND j.kept = 0 AND j.floor_ms IS NULL;
-    RELEASE leaselib_lock
+    RELEASE leaselib_lock;
+    SELECT WHERE {can_lock}
 """)
+_CAN_LOCK = sql.SQL("pg_catalog.current_setting('transaction_isolation') <> 'serializable'")
 _UNDO_LOCK = "ROLLBACK TO leaselib_lock; RELEASE leaselib_lock"
 
 
 def lock_jobs(config: PostgresConfig, connection: Any, names: Collection[str], timeout: float) -> bool:
-    """Lock jobs in one round trip. Return False if there is no transaction, or if its snapshot is too old."""
+    """Lock jobs in one round trip. Return False without a transaction, or if its isolation level stands in the way."""
     if connection.autocommit and connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
         return False
     statements = _LOCK.format(
         schema=sql.Identifier(config.schema),
         namespace=config.namespace,
         names=list(names),
+        can_lock=_CAN_LOCK,
         timeout_ms=str(max(1, round(min(timeout, 86_400) * 1000))),
     )
     try:
-        _execute_script(connection, statements.as_string())
+        return _execute_script(connection, statements.as_string()) > 0
     except Exception as error:
         if getattr(getattr(error, "diag", None), "sqlstate", None) != _SERIALIZATION_FAILURE:
             raise
@@ -54,16 +61,16 @@ def lock_jobs(config: PostgresConfig, connection: Any, names: Collection[str], t
         except Exception:  # noqa: BLE001  There is no savepoint, so the application's own constraint has failed.
             raise error from None
         return False
-    return True
 
 
-def _execute_script(connection: Any, statements: str) -> None:
+def _execute_script(connection: Any, statements: str) -> int:
+    """Return how many rows the last statement has."""
     if isinstance(connection, psycopg.Connection):
         with psycopg.Cursor(connection) as cursor:
-            cursor.execute(statements.encode(), prepare=False)
-    else:
-        with _psycopg2_cursor(connection) as cursor:
-            cursor.execute(statements)
+            return cursor.execute(statements.encode(), prepare=False).set_result(-1).rowcount
+    with _psycopg2_cursor(connection) as cursor:
+        cursor.execute(statements)
+        return int(cursor.rowcount)
 
 
 def execute_on_psycopg2(
