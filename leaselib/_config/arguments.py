@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from leaselib._formats.argument_types import as_text, restore_types, split_types
+from leaselib._formats.argument_types import DICT_TYPES, as_text, restore_types, split_types
 from leaselib.errors import ConfigurationError
 
 MAX_ARGUMENT_BYTES = 16 * 1024
@@ -42,7 +42,7 @@ def _measure(value: object, path: str, depth: int, size: int) -> int:
         raise ConfigurationError(
             f"kwargs must be nested at most {MAX_ARGUMENT_DEPTH} levels deep. Remove any circular references."
         )
-    if isinstance(value, dict):
+    if isinstance(value, DICT_TYPES):
         for key, item in value.items():
             if not isinstance(key, str):
                 raise ConfigurationError(f"{path:.200} has a key of type {type(key).__name__}. JSON keys must be str.")
@@ -51,19 +51,22 @@ def _measure(value: object, path: str, depth: int, size: int) -> int:
         for index, item in enumerate(value):
             size = _measure(item, f"{path}[{index}]", depth + 1, size)
     else:
-        _check_scalar(value, path)
+        size += _measure_scalar(value, path)
+        _check_size(size)
     return size
 
 
-def _check_scalar(value: object, path: str) -> None:
-    fits_json = True
+def _measure_scalar(value: object, path: str) -> int:
+    """Validate a value, and return a lower bound for the further bytes of an integer or of a type that JSON lacks."""
+    fits_json, size = True, 0
     if isinstance(value, int):
         fits_json = value.bit_length() <= _MAX_INTEGER_BITS
+        size = max(0, value.bit_length() // 4 - 1)
     elif isinstance(value, float):
         fits_json = math.isfinite(value)
     elif value is not None and not isinstance(value, str):
         try:
-            as_text(value)
+            size = len(as_text(value)[0])
         except TypeError:
             raise ConfigurationError(
                 f"{path:.200} must be a JSON value, UUID, datetime, date, time, timedelta or Decimal, got "
@@ -74,6 +77,7 @@ def _check_scalar(value: object, path: str) -> None:
             raise ConfigurationError(f"{path:.200} {error}. Pass it as a string.") from None
     if not fits_json:
         raise ConfigurationError(f"{path:.200} is a number that JSON cannot hold. Pass it as a string.")
+    return size
 
 
 def _check_size(size: int) -> None:

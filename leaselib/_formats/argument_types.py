@@ -19,6 +19,7 @@ from zoneinfo import ZoneInfo
 
 from leaselib._hosts.stack import loaded_module
 
+DICT_TYPES = (dict, frozendict)
 _JSON_SCALARS = (str, int, float, type(None))
 _DURATION = re.compile(r"(-?)P(\d+)DT(\d+)(?:\.(\d{6}))?S")
 
@@ -27,7 +28,7 @@ def split_types(value: Any) -> tuple[Any, Any]:
     """Return a value as JSON, and the types of its parts, which are None if it was JSON already."""
     if isinstance(value, _JSON_SCALARS):
         return value, None
-    is_dict = isinstance(value, dict)
+    is_dict = isinstance(value, DICT_TYPES)
     if not is_dict and not isinstance(value, (list, tuple)):
         return as_text(value)
     plain, types = {}, {}

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
+from leaselib._formats.argument_types import DICT_TYPES
 from leaselib._formats.decoding import DECODE_ERRORS
 from leaselib._formats.diagnostics import MAX_TRACEBACK_LENGTH, LogEntry, LogLine, decode_log, newest_lines, shorten
 from leaselib._formats.progress import Progress
@@ -74,7 +75,7 @@ def has_non_string_key(value: object) -> bool:
     pending = [value]
     while pending:
         item = pending.pop()
-        if isinstance(item, dict) and not all(isinstance(key, str) for key in item):
+        if isinstance(item, DICT_TYPES) and not all(isinstance(key, str) for key in item):
             return True
         pending.extend(_children(item) or ())
     return False
@@ -230,7 +231,7 @@ def _min_encoded_size(item: object) -> int:
 
 
 def _children(item: object) -> Iterable[object] | None:
-    if isinstance(item, dict):
+    if isinstance(item, DICT_TYPES):
         return chain.from_iterable(item.items())
     if isinstance(item, (list, tuple)):
         return item

@@ -173,3 +173,8 @@ def test_datetime_keeps_its_instant_if_its_zone_is_unknown_or_has_other_rules(zo
 def test_types_that_do_not_fit_make_the_definition_malformed(value, types):
     with pytest.raises(DECODE_ERRORS):
         decode({"value": value}, {"value": types})
+
+
+def test_long_decimals_are_counted_before_the_rest_is_read():
+    with pytest.raises(ConfigurationError, match="limited to"):
+        check_arguments({"amounts": [*[Decimal("1" * 10_000)] * 7, object()]})
