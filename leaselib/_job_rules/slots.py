@@ -53,6 +53,15 @@ def is_waiting_one_off(state: JobState) -> bool:
     return state.facts.is_stored and state.facts.due_ms is not None and isinstance(schedule_of(state), At)
 
 
+def is_waiting_one_off_in_code(state: JobState) -> bool:
+    """Return whether a job's code has a single time, and that time or an operator's has yet to be started or lost."""
+    due_ms = state.facts.due_ms
+    if state.facts.is_stored or due_ms is None or (state.newest is not None and state.newest.slot_ms >= due_ms):
+        return False
+    in_code = read_schedule(registry.schedule_in_code(state.metadata))
+    return isinstance(in_code, At) and isinstance(schedule_of(state), At)
+
+
 def has_slot(schedule: Schedule, time_ms: int) -> bool:
     """Return whether a time is one of a schedule's slots."""
     return latest_slot_ms(schedule, time_ms) == time_ms

@@ -27,6 +27,7 @@ from leaselib._leases.metadata import (
     REPAIRED,
     UNFINISHED,
     Doubt,
+    EarlyStart,
     LastSkip,
     LaterTry,
     MissingRange,
@@ -63,7 +64,7 @@ JsonObject = dict[str, Any]
 
 _RESULT_ERROR_PREFIX = "The result was not stored. "
 _DEFINITION_KEYS = ("handler", "schedule", "kwargs", "options", "tz", "types")
-_STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires", "retry")
+_STORED_KEYS = (*_DEFINITION_KEYS, "retention", "since", "due", "finished", "expires", "retry", "early")
 _PAUSE_STATE_KEYS = ("pause", "paused_from", "bulk_pause", "own_pause")
 _STATE_KEYS = (*_PAUSE_STATE_KEYS, "override", "runs", "failed", "skipped", "lost", "done_until", "reruns", "doubt")
 _RANGE_KEYS = ("first", "last", "reason", "count", "schedule")
@@ -156,6 +157,8 @@ def _encode_stored(stored: StoredItem) -> JsonObject:
         fields["expires"] = _time(stored.expires_ms)
     if stored.later_try is not None:
         fields["retry"] = _encode_later_try(stored.later_try)
+    if early := stored.early_start:
+        fields["early"] = {"from": _time(early.original_ms), "to": _time(early.moved_ms)}
     return fields
 
 
@@ -319,7 +322,13 @@ def _decode_stored(fields: Fields) -> StoredItem:
         due_ms=fields.optional_time_ms("due"),
         expires_ms=fields.optional_time_ms("expires"),
         later_try=_decode_later_try(fields) if "retry" in fields else None,
+        early_start=_decode_early_start(fields) if "early" in fields else None,
     )
+
+
+def _decode_early_start(parent: Fields) -> EarlyStart:
+    fields = parent.nested("early", ("from", "to"))
+    return EarlyStart(fields.time_ms("from"), fields.time_ms("to"))
 
 
 def _decode_later_try(parent: Fields) -> LaterTry:

@@ -226,7 +226,9 @@ def _stored_item(state: JobState) -> StoredItem | None:
         raise ValueError("The record is incomplete.")
     expires_ms = facts.expires_ms if facts.due_ms is None else None
     later_try = later_tries.last_stored_try(state)
-    return StoredItem(definition, facts.retention_ms, facts.since_ms, facts.due_ms, expires_ms, later_try)
+    return StoredItem(
+        definition, facts.retention_ms, facts.since_ms, facts.due_ms, expires_ms, later_try, facts.early_start
+    )
 
 
 def _run_item(record: RunRecord, now_ms: int, *, is_kept: bool) -> RunItem:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from leaselib._job_rules.registry import StoredDefinition
-from leaselib._leases.metadata import Doubt, LastSkip, LaterTry, MissingRange, Pause, ScheduleOverride
+from leaselib._leases.metadata import Doubt, EarlyStart, LastSkip, LaterTry, MissingRange, Pause, ScheduleOverride
 
 RunStatus = Literal["success", "failed", "unfinished", "expired"]
 """An `unfinished` run was handed over. The last attempt of an `expired` one died with its instance."""
@@ -61,6 +61,7 @@ class StoredItem(NamedTuple):
     due_ms: int | None
     expires_ms: int | None = None
     later_try: LaterTry | None = None
+    early_start: EarlyStart | None = None
 
 
 class JobItem(NamedTuple):

@@ -52,11 +52,11 @@ def _comparable(job: JobItem, now_ms: int) -> JobItem:
     """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires.
 
     Of `hidden_until_ms`, only its presence is kept. Also remove the fields that an export may omit unless they
-    matter: `later_try`, `is_bulk_pause`, `ignores_slot`, `done_until_ms`, and an `own_pause` that has ended.
+    matter: `later_try`, `early_start`, `is_bulk_pause`, `ignores_slot`, `done_until_ms`, and an ended `own_pause`.
     """
     job = job._replace(failed=_has_failed(job))
     if job.stored is not None:
-        job = job._replace(stored=job.stored._replace(since_ms=0, expires_ms=None, later_try=None))
+        job = job._replace(stored=job.stored._replace(since_ms=0, expires_ms=None, later_try=None, early_start=None))
     if job.own_pause is not None and not job.own_pause.is_active(now_ms):
         job = job._replace(own_pause=None)
     if job.hidden_until_ms:
@@ -213,7 +213,8 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> MetadataChang
     put = plan_put(state, stored.definition, stored.retention_ms, new_version(), now_ms, first_slot)
     assert put is not None
     retry = None if stored.later_try is None else list(stored.later_try)
-    return put.changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms, "retry": retry}
+    changes = put.changes | {"early": None if stored.early_start is None else list(stored.early_start)}
+    return changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms, "retry": retry}
 
 
 def _started_reruns(job: JobItem) -> MetadataChanges:

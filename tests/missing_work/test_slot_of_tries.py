@@ -55,9 +55,12 @@ def test_takeover_of_a_later_try_keeps_the_slot():
 
 
 def test_extra_run_and_its_rerun_have_a_slot_of_their_own():
+    def reject(ctx):
+        raise ValueError("No later try follows this error.")
+
     site, slots = Site(), []
     with site.simulation:
-        site.play(noting(slots), noting(slots, fail), noting(slots))
+        site.play(noting(slots, reject), noting(slots, fail), noting(slots))
         extra = site.store.run_now(JOB)
         site.simulation.advance(minutes=1)
         site.store.rerun(JOB, extra.slot)

@@ -7,6 +7,7 @@ import logging
 import sys
 import threading
 from contextlib import closing, contextmanager, suppress
+from contextvars import Context
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
@@ -396,3 +397,46 @@ def test_enqueue_that_joins_the_transaction_ends_no_batch(sharing):
 
     assert round_trips_of_commit(sharing, calls) <= 2
     assert len(describe(sharing)) == 41
+
+
+# One-offs that were started early or withdrawn
+
+
+@pytest.mark.parametrize("is_one_transaction", [True, False])
+def test_save_does_not_undo_or_repeat_an_early_start(scheduler, simulation, is_one_transaction):
+    scheduler.put_job("mail", "mail", TOMORROW)
+    with atomic(True):
+        assert scheduler.run_now("mail") == "queued"
+        if is_one_transaction:
+            scheduler.put_job("mail", "mail", TOMORROW)
+    simulation.advance(hours=1)
+    assert scheduler.sent == ["mail"]
+    with atomic(True):
+        assert not scheduler.put_job("mail", "mail", TOMORROW)
+        assert scheduler.run_now("mail") == "finished"
+    simulation.advance(days=2)
+    assert scheduler.sent == ["mail"]
+
+
+@pytest.mark.parametrize("withdrawal", ["delete_job", "cancel"])
+@pytest.mark.parametrize("by_itself", [True, False])
+def test_withdrawal_between_a_handlers_put_and_its_commit(scheduler, simulation, withdrawal, by_itself):
+    slots = []
+
+    @scheduler.handler
+    def poll(ctx):
+        slots.append(ctx.slot)
+        if len(slots) > 1:
+            return
+        with atomic(True):
+            if by_itself:
+                getattr(scheduler, withdrawal)("poll")
+            scheduler.put_job("poll", "poll", TOMORROW)
+            if not by_itself:
+                user = threading.Thread(target=getattr(scheduler, withdrawal), args=["poll"], context=Context())
+                user.start()
+                user.join()
+
+    scheduler.put_job("poll", "poll", At(NOW))
+    simulation.advance(days=2)
+    assert len(slots) == 1 + by_itself

@@ -25,7 +25,7 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from leaselib import At, ConfigurationError, Scheduler, StoreError, open_store
 from leaselib._hosts import flask_sessions, web_requests
 from leaselib.integrations.flask import Jobs
-from leaselib.testing import FakeContext
+from leaselib.testing import FakeContext, Simulation
 from tests.support.postgres_servers import postgres_server
 from tests.support.redis_servers import RedisServer
 from tests.support.typed_arguments import TYPED
@@ -646,3 +646,35 @@ def test_no_signal_holds_a_receiver_weakly(site):
     assert web_requests._begin in receivers
     weakly_held = [receiver() for receiver in receivers if isinstance(receiver, weakref.ref)]
     assert [function for function in weakly_held if function.__module__.startswith("leaselib")] == []
+
+
+def test_put_of_a_withdrawn_run_is_ignored_at_the_commit(site):
+    calls = []
+
+    @site.scheduler.handler
+    def poll():
+        calls.append(1)
+        with site.app.app_context():
+            site.execute()
+            site.scheduler.put_job("poll", "poll", TOMORROW)
+            contextvars.Context().run(site.scheduler.store.delete_job, "poll")
+            site.db.session.commit()
+
+    with Simulation(site.scheduler, at=TOMORROW.when - timedelta(days=1)) as simulation:
+        site.scheduler.put_job("poll", "poll", At(simulation.now))
+        simulation.advance(days=2)
+    assert calls == [1]
+
+
+def test_save_in_a_session_does_not_repeat_an_early_start(site):
+    calls = []
+    site.scheduler.handler("mail")(lambda: calls.append(1))
+    with Simulation(site.scheduler, at=TOMORROW.when - timedelta(days=1)) as simulation:
+        for _ in range(2):
+            site.execute()
+            site.scheduler.put_job("mail", "mail", TOMORROW)
+            site.scheduler.run_now("mail")
+            site.db.session.commit()
+            simulation.advance(hours=1)
+        simulation.advance(days=2)
+    assert calls == [1]

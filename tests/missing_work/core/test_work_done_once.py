@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from leaselib import At, Cron, Scheduler, StoreError, overview
+from leaselib import At, Cron, RunRefusedError, Scheduler, StoreError, overview
 from leaselib._operations.dismissing import Dismissing
 from leaselib._util.clock import from_ms
 from leaselib.testing import Simulation
@@ -165,12 +165,15 @@ def test_extra_run_completes_a_one_off(ending, is_queued):
 
 @each_ending
 @pytest.mark.parametrize("complete", [Incident.rerun, extra_run])
-def test_failed_extra_run_does_not_reopen_a_completed_one_off(ending, complete):
+def test_failed_repetition_does_not_reopen_a_completed_one_off(ending, complete):
     job = one_off(ending)
     job.broken.clear()
     complete(job)
     job.broken.add(0)
-    extra_run(job)
+    with pytest.raises(RunRefusedError, match="already succeeded"):
+        extra_run(job)
+    job.store.rerun("job", job.store.runs("job")[0].slot)
+    job.world.advance(2_000)
     job.assert_nothing_needs_a_rerun()
     job.switch_stores()
     job.assert_nothing_needs_a_rerun()
