@@ -10,7 +10,7 @@ from typing import Any
 from leaselib._formats.argument_types import DICT_TYPES, as_text, restore_types, split_types
 from leaselib.errors import ConfigurationError
 
-MAX_ARGUMENT_BYTES = 16 * 1024
+MAX_ARGUMENT_BYTES = 64 * 1024
 MAX_ARGUMENT_DEPTH = 50
 _MAX_INTEGER_BITS = 4096  # About 1,200 digits, well below the 4,300 that Python parses by default.
 _COMPACT_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)

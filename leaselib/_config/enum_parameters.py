@@ -9,14 +9,15 @@ Annotations are evaluated as late as possible, because an enum may be defined be
 
 from __future__ import annotations
 
+import builtins
 import inspect
 import re
-from annotationlib import Format, ForwardRef
+from annotationlib import ForwardRef
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property, partial
-from types import LazyImportType, NoneType
+from types import NoneType
 from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin
 
 from leaselib._config.callables import describe
@@ -34,7 +35,7 @@ class _MismatchError(Exception):
 
 
 class _UnavailableEnumError(Exception):
-    """A member was passed for an annotation whose name exists only for type checkers. The message is that name."""
+    """A member was passed for an annotation that has a name which exists only for type checkers."""
 
 
 class EnumParameters:
@@ -78,11 +79,11 @@ class EnumParameters:
                     f"The argument {name!r:.100} of {describe(self._func)} {error}. Correct the argument or its "
                     "annotation."
                 ) from None
-            except _UnavailableEnumError as error:
+            except _UnavailableEnumError:
                 raise ConfigurationError(
                     f"The argument {name!r:.100} of {describe(self._func)} would arrive as a plain value, because "
-                    f"{error} is not defined in the function's module. Import it there, outside TYPE_CHECKING, or "
-                    "pass the member's value."
+                    "its annotation has a name that the function's module does not define. Import that name outside "
+                    "TYPE_CHECKING, or pass the member's value."
                 ) from None
         return restored
 
@@ -110,6 +111,7 @@ class _AnnotationReader:
         self._scopes = scopes
         self._imports = imports
         self._skipped_import = False
+        self._aliases: dict[TypeAliasType, _Convert] = {}
         self.is_complete = True
 
     def converter(self, hint: Any, enclosing: tuple[object, ...] = ()) -> _Convert | None:
@@ -118,12 +120,17 @@ class _AnnotationReader:
             hint = hint.__forward_arg__
         if isinstance(hint, str | TypeAliasType):
             if hint in enclosing:
-                return self._unknown(str(hint)) if isinstance(hint, str) else None
+                return self._unknown(str(hint)) if isinstance(hint, str) else self._aliases.get(hint)
             try:
                 value = self._evaluate(hint) if isinstance(hint, str) else hint.__value__
             except Exception:  # noqa: BLE001  An annotation is the application's code, and need not be a type.
                 return self._unknown(str(hint))
-            return self.converter(value, (*enclosing, hint))
+            convert = self.converter(value, (*enclosing, hint))
+            if convert is not None and isinstance(hint, TypeAliasType) and hint not in self._aliases:
+                # The alias has an enum. Build its converter again, so that it calls itself where the alias recurs.
+                self._aliases[hint] = lambda item: _apply(convert, item)
+                convert = self.converter(value, (*enclosing, hint))
+            return convert
         if issubclass(type(hint), type) and issubclass(hint, Enum):
             return partial(_member, hint) if hint.__members__ else None  # A base class has no members.
 
@@ -146,20 +153,21 @@ class _AnnotationReader:
         return partial(_convert_list, converters[0])
 
     def _evaluate(self, text: str) -> Any:
-        """Evaluate an annotation. Each part that has an unknown name becomes a `ForwardRef`."""
+        """Evaluate an annotation. Each unknown name becomes a `ForwardRef`."""
         variables = {}
         for name in _NAME.findall(text):
             scope = next((scope for scope in self._scopes if name in scope), None)
+            variables[name] = ForwardRef(name)
             if scope is None:
                 continue
-            if type(scope[name]) is not LazyImportType:
+            if type(scope[name]).__name__ != "lazy_import":
                 variables[name] = scope[name]
             elif self._imports:
                 with suppress(ImportError):  # Only type checkers may have the module.
                     variables[name] = scope[name].resolve()
             else:
                 self._skipped_import = True
-        return ForwardRef(text).evaluate(globals={}, locals=variables, format=Format.FORWARDREF)
+        return ForwardRef(text).evaluate(globals={}, locals=variables)
 
     def _unknown(self, text: str) -> _Convert:
         self.is_complete = False
@@ -179,7 +187,7 @@ def _variables_of(func: Callable[..., Any]) -> list[Mapping[str, Any]]:
         for name, cell in zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True):
             with suppress(ValueError):  # The variable has no value yet.
                 enclosing[name] = cell.cell_contents
-    return [enclosing.get("__classdict__", {}), enclosing, getattr(func, "__globals__", {})]
+    return [enclosing.get("__classdict__", {}), enclosing, getattr(func, "__globals__", {}), vars(builtins)]
 
 
 def _member(enum: type[Enum], value: Any) -> Enum:
@@ -189,9 +197,13 @@ def _member(enum: type[Enum], value: Any) -> Enum:
         raise _MismatchError(f"must be a member of {enum.__name__}") from None
 
 
-def _refuse_member(unknown_names: frozenset[str], value: Any) -> Any:
-    if isinstance(value, Enum) and type(value).__name__ in unknown_names:
-        raise _UnavailableEnumError(type(value).__name__)
+def _refuse_member(names: frozenset[str], value: Any) -> Any:
+    """Return a value unchanged, unless it has a member of an enum that an unreadable annotation names."""
+    if isinstance(value, Enum) and type(value).__name__ in names:
+        raise _UnavailableEnumError
+    if isinstance(value, Mapping | list | tuple):
+        for item in value.items() if isinstance(value, Mapping) else value:
+            _refuse_member(names, item)
     return value
 
 

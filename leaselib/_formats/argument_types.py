@@ -1,4 +1,4 @@
-"""Store the arguments that JSON lacks as text, with their types in a separate table.
+"""Store what JSON lacks in arguments, results and checkpoints as text, with the types in a separate table.
 
     {"user": UUID(...), "days": [1, date(2027, 1, 31)]}
     ->  {"user": "6f1c...", "days": [1, "2027-01-31"]}  and  {"user": "uuid", "days": {"1": "date"}}
@@ -9,6 +9,7 @@ format. A datetime's text is plain ISO 8601, so the name of its zone is in the t
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
@@ -34,6 +35,9 @@ def split_types(value: Any) -> tuple[Any, Any]:
     plain, types = {}, {}
     # Read a dict through `items()`, as `json` does. `dict()` would copy the inner lists of Django's `QueryDict`.
     for key, item in value.items() if is_dict else enumerate(value):
+        if isinstance(item, _JSON_SCALARS):
+            plain[key] = item  # This saves a call for each item of a long list.
+            continue
         plain[key], item_types = split_types(item)
         if item_types:
             types[key if isinstance(key, str) else str(key)] = item_types
@@ -55,6 +59,11 @@ def restore_types(plain: Any, types: Any) -> Any:
 def as_json(value: Any) -> Any:
     """Return a value as screens and `--json` show it: with text in place of the types that JSON lacks."""
     return split_types(value)[0]
+
+
+def format_json(value: Any) -> str:
+    """Return the JSON text of `as_json` for people to read."""
+    return json.dumps(value, ensure_ascii=False, default=as_json)
 
 
 def as_text(value: Any) -> tuple[str, str | None]:

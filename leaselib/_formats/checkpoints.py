@@ -1,4 +1,12 @@
-"""JSON encoding and size limits for checkpoints and results."""
+"""JSON encoding and size limits for checkpoints and results.
+
+A value that has only JSON's types is stored as it is. Any other is stored as `[_TYPED_MARKER, types, plain]`, with the
+two parts from `argument_types.split_types`. So is a plain value that looks like such a list. The form is a list because
+release 2.1.0 passes it on as `ctx.resume`, where most handlers fail on a list, but would start anew on a dict.
+
+Release 2.1.0 would read a typed result as text, and its export would drop a large one without a word. So a payload has
+such a result under the key `value`, beside a `result_error`. That release sees only the error.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
-from leaselib._formats.argument_types import DICT_TYPES
+from leaselib._formats.argument_types import DICT_TYPES, as_text, restore_types, split_types
 from leaselib._formats.decoding import DECODE_ERRORS
 from leaselib._formats.diagnostics import MAX_TRACEBACK_LENGTH, LogEntry, LogLine, decode_log, newest_lines, shorten
 from leaselib._formats.progress import Progress
@@ -17,7 +25,7 @@ from leaselib._util.formatting import escape_surrogates
 from leaselib.errors import ConfigurationError
 
 MAX_CHECKPOINT_BYTES = 64 * 1024
-MAX_RESULT_BYTES = 16 * 1024
+MAX_RESULT_BYTES = 64 * 1024
 MAX_CHECKPOINT_DEPTH = 500
 """Deeper nesting exceeds the recursion limit of some JSON parsers."""
 MAX_CHECKPOINT_DIGITS = 4300
@@ -27,6 +35,11 @@ _MAX_RESULT_ERROR_LENGTH = 300
 _MAX_ERROR_CLASS_LENGTH = 300
 _PAYLOAD_MARKER = "leaselib:payload"
 """The key that distinguishes a result payload from a checkpoint. Both are stored in `RunRecord.checkpoint`."""
+_TYPED_MARKER = "leaselib:typed"
+_TYPED_PREFIX = f'["{_TYPED_MARKER}",'
+_MAX_RESULT_BYTES_OF_2_1 = 16 * 1024
+_RESULT_ERROR_FOR_2_1 = "It has over 16 KiB or a type that JSON lacks, and release 2.1 cannot read or export that."
+_UNREADABLE_RESULT = "Its types are malformed, or are from a later release."
 
 _DIGITS_PER_BIT = math.log10(2)
 _JSON_STRING = re.compile(r'"(?:[^"\\]|\\.)*"')
@@ -47,7 +60,7 @@ _RESULT = _Kind("result", "return", MAX_RESULT_BYTES)
 
 
 class RunPayload(NamedTuple):
-    """The handler's data stored with a run. The first three fields are JSON values."""
+    """The handler's data stored with a run. `progress` is a JSON value."""
 
     checkpoint: Any = None
     progress: Any = None
@@ -65,6 +78,32 @@ def encode_checkpoint(value: Any) -> str:
         ConfigurationError: The value is not JSON-serializable or exceeds a limit.
     """
     return _encode(value, _CHECKPOINT)
+
+
+def encode_stored_checkpoint(stored: Any) -> str:
+    """Return the text of a checkpoint that was parsed without `decode_value`, or raise ConfigurationError."""
+    return _dump(stored, _CHECKPOINT)
+
+
+def decode_value(text: str) -> Any:
+    """Decode a checkpoint or the output of `encode_result`, or raise one of `DECODE_ERRORS`."""
+    return _with_types(json.loads(text))
+
+
+def checkpoint_to_show(text: str) -> Any:
+    """Decode a checkpoint. If its types are malformed, return it as it is stored, so that its job is still listed."""
+    try:
+        return decode_value(text)
+    except DECODE_ERRORS:
+        return json.loads(text)
+
+
+def _with_types(stored: Any) -> Any:
+    return restore_types(stored[2], stored[1]) if _looks_typed(stored) else stored
+
+
+def _looks_typed(value: Any) -> bool:
+    return isinstance(value, list | tuple) and len(value) == 3 and value[0] == _TYPED_MARKER
 
 
 def has_non_string_key(value: object) -> bool:
@@ -144,7 +183,10 @@ def encode_payload(
     members = [f'"{_PAYLOAD_MARKER}":1']
     if progress is not None:
         members.append(f'"progress":{json.dumps(progress)}')
-    if result is not None:
+    if result is not None and (result.startswith(_TYPED_PREFIX) or len(result.encode()) > _MAX_RESULT_BYTES_OF_2_1):
+        members.append(f'"value":{result}')
+        result_error = _RESULT_ERROR_FOR_2_1
+    elif result is not None:
         members.append(f'"result":{result}')
     if result_error is not None:
         members.append(f'"result_error":{json.dumps(shorten(result_error, _MAX_RESULT_ERROR_LENGTH))}')
@@ -170,9 +212,15 @@ def decode_payload(text: str) -> RunPayload:
     value = json.loads(text)
     if isinstance(value, dict) and (_PAYLOAD_MARKER in value or _is_unmarked_payload(value)):
         traceback, result_error, error_class = map(value.get, ("traceback", "result_error", "error_class"))
+        result = value.get("result")
+        if "value" in value:
+            try:
+                result, result_error = _with_types(value["value"]), None
+            except DECODE_ERRORS:
+                result_error = _UNREADABLE_RESULT
         return RunPayload(
             progress=value.get("progress"),
-            result=value.get("result"),
+            result=result,
             traceback=traceback if isinstance(traceback, str) else None,
             logs=decode_log(value.get("logs")),
             result_error=result_error if isinstance(result_error, str) else None,
@@ -194,31 +242,76 @@ def _is_unmarked_payload(value: dict[str, Any]) -> bool:
 
 
 def _encode(value: Any, kind: _Kind) -> str:
-    _check_value_limits(value, kind)
+    is_plain = _check_value_limits(value, kind)
+    if is_plain and not _looks_typed(value):
+        return _dump(value, kind)
+    try:
+        plain, types = split_types(_with_string_keys(value))
+    except (TypeError, ValueError, RecursionError) as error:
+        raise _not_json(error, kind) from error
+    return _dump([_TYPED_MARKER, types, plain] if types or _looks_typed(plain) else plain, kind)
+
+
+def _with_string_keys(value: Any) -> Any:
+    """Copy a value with the keys that JSON would give it, so that the table of types has the same keys."""
+    if isinstance(value, list | tuple):
+        return [_with_string_keys(item) for item in value]
+    if not isinstance(value, DICT_TYPES):
+        return value
+    return {
+        key if isinstance(key, str) else next(iter(json.loads(json.dumps({key: 0})))): _with_string_keys(item)
+        for key, item in value.items()
+    }
+
+
+def _not_json(error: Exception, kind: _Kind) -> ConfigurationError:
+    return ConfigurationError(
+        f"A {kind.noun} must be a JSON value, UUID, datetime, date, time, timedelta or Decimal: {error}. Convert it to "
+        "a string."
+    )
+
+
+def _dump(value: Any, kind: _Kind) -> str:
     try:
         text = json.dumps(value, separators=(",", ":"), allow_nan=False, ensure_ascii=False)
     except (TypeError, ValueError, RecursionError) as error:
-        raise ConfigurationError(f"A {kind.noun} must be a JSON value: {error}. Convert it to a string.") from error
+        raise _not_json(error, kind) from error
     text = escape_surrogates(text)
     _check_text_limits(text, kind)
     return text
 
 
-def _check_value_limits(value: object, kind: _Kind) -> None:
-    """Reject a value that is certain to exceed a limit, without serializing it and in at most `max_bytes` steps."""
-    min_bytes = 0
+def _check_value_limits(value: object, kind: _Kind) -> bool:
+    """Reject a value that is certain to exceed a limit, without serializing it and in at most `max_bytes` steps.
+
+    Return whether it has only JSON's types.
+    """
+    min_bytes, is_plain = 0, True
     stack: list[Iterator[object]] = [iter([value])]
     while stack:
         for item in stack[-1]:
+            children = _children(item)
+            if children is None and not isinstance(item, str | int | float | None):
+                is_plain = False
+                min_bytes += len(_text_of(item, kind))
             min_bytes += _min_encoded_size(item)
             _check_size(min_bytes, kind)
-            children = _children(item)
             if children is not None:
                 _check_depth(len(stack), kind)
                 stack.append(iter(children))
                 break  # Descend. The current iterator resumes afterwards.
         else:
             stack.pop()
+    return is_plain
+
+
+def _text_of(item: object, kind: _Kind) -> str:
+    try:
+        return as_text(item)[0]
+    except TypeError:
+        raise _not_json(TypeError(f"it has a value of type {type(item).__name__}"), kind) from None
+    except ValueError as error:
+        raise _not_json(ValueError(f"it has a value that {error}"), kind) from None
 
 
 def _min_encoded_size(item: object) -> int:

@@ -16,8 +16,8 @@ import json
 from typing import Any, NoReturn, get_args
 
 from leaselib._config.stored import validate_definition
-from leaselib._formats.argument_types import restore_types
-from leaselib._formats.checkpoints import MAX_RESULT_BYTES, encode_checkpoint, encode_result
+from leaselib._formats.argument_types import restore_types, split_types
+from leaselib._formats.checkpoints import MAX_RESULT_BYTES, decode_value, encode_result, encode_stored_checkpoint
 from leaselib._formats.decoding import DECODE_ERRORS
 from leaselib._job_rules.registry import StoredDefinition
 from leaselib._leases.enums import SkipReason
@@ -78,6 +78,7 @@ _RUN_KEYS = (
     "definition",
     "expired_attempts",
     "result",
+    "result_types",
     "closed",
     "extra",
 )
@@ -185,6 +186,7 @@ def _encode_override(override: ScheduleOverride) -> JsonObject:
 
 
 def _encode_run(run: RunItem) -> JsonObject:
+    result, result_types = split_types(None if run.result is None else decode_value(run.result))
     return _present(
         slot=_time(run.slot_ms),
         status=run.status,
@@ -193,7 +195,8 @@ def _encode_run(run: RunItem) -> JsonObject:
         checkpoint=None if run.checkpoint is None else json.loads(run.checkpoint),
         definition=run.definition and _encode_definition(run.definition),
         expired_attempts=run.expired_attempts or None,
-        result=None if run.result is None else json.loads(run.result),
+        result=result,
+        result_types=result_types,
         closed=run.closed or None,
         extra=run.is_extra or None,
     )
@@ -378,7 +381,7 @@ def _decode_run(fields: Fields) -> RunItem:
         checkpoint=_decode_checkpoint(fields.any_value("checkpoint")),
         definition=_decode_run_definition(fields),
         expired_attempts=fields.count("expired_attempts", MAX_EXPIRED_ATTEMPTS) if has_expired else 0,
-        result=_decode_result(fields.any_value("result")),
+        result=_decode_result(fields),
         result_error=result_error,
         closed=fields.optional("closed", bool, False),
         is_extra=fields.optional("extra", bool, False),
@@ -391,7 +394,11 @@ def _decode_run_definition(run: Fields) -> StoredDefinition | None:
     return _decode_definition(run.nested("definition", _DEFINITION_KEYS))
 
 
-def _decode_result(value: object) -> str | None:
+def _decode_result(run: Fields) -> str | None:
+    try:
+        value = restore_types(run.any_value("result"), run.any_value("result_types"))
+    except DECODE_ERRORS:
+        raise ConfigurationError('The "result" does not fit its "result_types".') from None
     text = encode_result(value)
     if text is None and value is not None:
         raise ConfigurationError(f"A run's result must be JSON of at most {MAX_RESULT_BYTES:,} bytes. Remove it.")
@@ -399,7 +406,7 @@ def _decode_result(value: object) -> str | None:
 
 
 def _decode_checkpoint(value: object) -> str | None:
-    return None if value is None else encode_checkpoint(value)
+    return None if value is None else encode_stored_checkpoint(value)
 
 
 def _decode_skip(parent: Fields) -> LastSkip:
@@ -413,7 +420,7 @@ def _decode_doubt(parent: Fields) -> Doubt:
     checkpoint = None
     if "checkpoint" in fields:
         saved = fields.nested("checkpoint", ("slot", "value"))
-        checkpoint = SavedCheckpoint(saved.time_ms("slot"), encode_checkpoint(saved.any_value("value")))
+        checkpoint = SavedCheckpoint(saved.time_ms("slot"), encode_stored_checkpoint(saved.any_value("value")))
     return Doubt(
         since_ms=fields.time_ms("since"),
         due_ms=fields.optional_time_ms("due"),

@@ -105,7 +105,7 @@ def assert_has_stopped_polling(page):
 @pytest.mark.release
 def test_page_shows_progress_and_then_the_result_or_a_failure(web, browser, tmp_path):
     machine = worker_machine(web, tmp_path / "worker")
-    larger_than_a_result = MARKUP + "x" * 20_000
+    larger_than_a_result = MARKUP + "x" * 70_000
     texts = [f"{MARKUP}, Tee für zwei\nat five", f"{MARKUP} 100%", larger_than_a_result]
     formula = f"=1+1 {MARKUP}"
     with serving(web, browser) as page:

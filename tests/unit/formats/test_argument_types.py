@@ -140,8 +140,8 @@ def test_subclass_of_datetime_is_accepted_when_daylight_saving_time_changes(zone
         (Decimal("Infinity"), "not a finite number"),
         (time(9, tzinfo=PARIS), "zone needs a date"),
         (FinerMoment(2027, 1, 31), "holds more than a datetime"),
-        ([UUID(int=1)] * 400, "limited to 16384 bytes"),  # They would fit without their types.
-        (lazy(lambda: "x" * 20_000, str)(), "limited to 16384 bytes"),
+        ([UUID(int=1)] * 1_600, "limited to 65536 bytes"),  # They would fit without their types.
+        (lazy(lambda: "x" * 70_000, str)(), "limited to 65536 bytes"),
     ],
     ids=lambda value: type(value).__name__,
 )

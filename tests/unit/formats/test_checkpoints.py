@@ -7,8 +7,6 @@ import json
 import sys
 import tracemalloc
 from collections.abc import Iterator
-from datetime import date
-from decimal import Decimal
 
 import pytest
 from hypothesis import given
@@ -57,10 +55,8 @@ def test_size_is_measured_in_utf8_bytes(letter: str) -> None:
 @pytest.mark.parametrize(
     ("value", "message"),
     [
-        ({1, 2}, "set is not JSON serializable. Convert it to a string"),
-        (date(2026, 1, 1), "date is not JSON serializable. Convert it to a string"),
-        (Decimal(1), "Decimal is not JSON serializable. Convert it to a string"),
-        (b"x", "bytes is not JSON serializable. Convert it to a string"),
+        ({1, 2}, "type set. Convert it to a string"),
+        (b"x", "type bytes. Convert it to a string"),
         (float("nan"), "must be a JSON value"),
         ([float("-inf")], "must be a JSON value"),
         ({(1, 2): 3}, "must be a JSON value"),

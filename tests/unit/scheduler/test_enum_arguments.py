@@ -141,6 +141,8 @@ def test_value_without_a_member_is_refused_and_not_shown():
 def test_member_of_an_enum_that_only_type_checkers_see_is_refused():
     with pytest.raises(ConfigurationError, match="outside TYPE_CHECKING"):
         arrival(annotated_with("Customer | None"), enum.StrEnum("Customer", "NEW").NEW)
+    with pytest.raises(ConfigurationError, match="outside TYPE_CHECKING"):
+        arrival(annotated_with("Collection[Status]"), [PAID])
 
 
 def test_job_waits_for_an_instance_whose_enum_has_the_member():

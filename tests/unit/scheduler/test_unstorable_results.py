@@ -23,14 +23,14 @@ def warnings_in(caplog):
 @pytest.mark.parametrize(
     ("result", "explanation"),
     [
-        (datetime(2030, 1, 1, tzinfo=UTC), "type datetime"),
+        (b"secret", "type bytes"),
         ({"file": Path("secret.csv")}, f"type {type(Path()).__name__}"),
         ({(1, 2): "secret"}, "not tuple"),
         ([math.nan], "float"),
-        ("secret" * 5_000, "limited to 16384 bytes of JSON, got at least 30002"),
+        ("secret" * 15_000, "limited to 65536 bytes of JSON, got at least 90002"),
         (Unreadable(key=1), "Reading the Unreadable raised RuntimeError"),
     ],
-    ids=["datetime", "nested", "key", "nan", "size", "raises"],
+    ids=["bytes", "nested", "key", "nan", "size", "raises"],
 )
 def test_job_in_code_warns_once_with_the_type_or_size_but_not_the_value(caplog, result, explanation):
     scheduler = Scheduler(MemoryStore())
@@ -69,8 +69,8 @@ def test_each_handler_warns_once_for_all_its_jobs(caplog):
     assert subjects == ["Handler 'export'", "Handler 'mail'"]
 
 
-def return_datetime(ctx):
-    return ctx.slot
+def return_set(ctx):
+    return {ctx.slot}
 
 
 def finish_and_return_cursor(ctx):
@@ -78,7 +78,7 @@ def finish_and_return_cursor(ctx):
     return 42
 
 
-@pytest.mark.parametrize(("end", "cause"), [(return_datetime, "datetime"), (finish_and_return_cursor, "ctx.finish()")])
+@pytest.mark.parametrize(("end", "cause"), [(return_set, "type set"), (finish_and_return_cursor, "ctx.finish()")])
 def test_incremental_job_fails_instead_of_starting_over_until_it_handles_the_lost_result(end, cause):
     scheduler, positions, has_fallback = Scheduler(MemoryStore()), [], False
 
@@ -108,7 +108,7 @@ def test_job_that_does_not_read_the_lost_result_keeps_succeeding():
 
 def test_lost_result_survives_an_export_without_a_new_field(store):
     scheduler = Scheduler(MemoryStore())
-    scheduler.every(60, name="sync")(return_datetime)
+    scheduler.every(60, name="sync")(return_set)
     with Simulation(scheduler) as simulation:
         simulation.advance(minutes=1)
         (original,), text = simulation.store.runs("sync"), export(simulation.store)
@@ -116,7 +116,7 @@ def test_lost_result_survives_an_export_without_a_new_field(store):
     load(store, text)
     (imported,) = store.runs("sync")
     assert (imported.error, imported.result_error) == (None, original.result_error)
-    assert "datetime" in imported.result_error
+    assert "type set" in imported.result_error
 
 
 def test_fake_context_raises_for_a_result_that_could_not_be_stored():

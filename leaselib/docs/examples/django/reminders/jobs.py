@@ -75,7 +75,7 @@ def export_reminders(ctx: RunContext, owner: str, search: str) -> dict[str, obje
         ctx.progress(done, len(reminders))
         ctx.check()
     export = Export.objects.create(content=file.getvalue())
-    return {"export_id": str(export.id), "rows": len(reminders)}  # A result holds at most 16 KiB.
+    return {"export_id": str(export.id), "rows": len(reminders)}  # A result holds at most 64 KiB.
 
 
 @scheduler.every(hours=1, covers_missed=True, max_runtime="2min")
