@@ -42,7 +42,7 @@ _RESULT_ERROR_FOR_2_1 = "It has over 16 KiB or a type that JSON lacks, and relea
 _UNREADABLE_RESULT = "Its types are malformed, or are from a later release."
 
 _DIGITS_PER_BIT = math.log10(2)
-_JSON_STRING = re.compile(r'"(?:[^"\\]|\\.)*"')
+_JSON_STRING = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"')
 _BRACKET = re.compile(r"[\[\]{}]")
 _DIGITS = re.compile(r"[0-9]+")
 

@@ -134,8 +134,8 @@ def test_result_size_limit_is_exact(value):
 
 
 def test_result_is_measured_like_a_checkpoint():
-    assert encode_result("я" * 8000) is not None
-    assert encode_result("я" * 8200) is None
+    assert encode_result("я" * 32_000) is not None
+    assert encode_result("я" * 32_800) is None
     assert encode_result(object()) is None
     assert encode_result(json.loads("[" * 500 + "]" * 500)) is not None
     assert encode_result(json.loads("[" * 501 + "]" * 501)) is None
