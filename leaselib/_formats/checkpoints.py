@@ -229,6 +229,14 @@ def decode_payload(text: str) -> RunPayload:
     return RunPayload(checkpoint=value)
 
 
+def replace_result(text: str, result: str) -> str:
+    """Return a payload with a string in place of its result. Leave any other text as it is."""
+    fields = json.loads(text)
+    if not isinstance(fields, dict) or _PAYLOAD_MARKER not in fields or fields.keys().isdisjoint(("result", "value")):
+        return text
+    return json.dumps(fields | {"result": None, "value": result})
+
+
 def _is_unmarked_payload(value: dict[str, Any]) -> bool:
     """Recognize a payload by its shape. A checkpoint of the same shape, such as `{"result": 1}`, also matches."""
     if not value or not value.keys() <= {"progress", "result"} or None in value.values():

@@ -1,14 +1,18 @@
 """Results and checkpoints have the types of arguments, and may be as large."""
 
 import json
+from dataclasses import replace
 from decimal import Decimal
+from functools import partial
 from urllib.parse import urlencode
 
 import pytest
 
-from leaselib import At, ConfigurationError, MemoryStore, Scheduler
+from leaselib import At, ConfigurationError, MemoryStore, Scheduler, StoredJob
 from leaselib._formats import checkpoints
 from leaselib._formats.checkpoints import decode_payload, decode_value, encode_checkpoint, encode_payload, encode_result
+from leaselib._monitoring.large_values import OMITTED
+from leaselib._monitoring.overview import read_views
 from leaselib.cli import main
 from leaselib.testing import FakeContext, Simulation
 from tests.support.dashboard import fetch
@@ -108,3 +112,15 @@ def test_screens_export_and_import(tmp_path, capsys):
         main(["runs", new, job, "--attempts"])
         assert f"{field}: {json.dumps(AS_JSON)}" in capsys.readouterr().out
         assert AS_JSON["user"] in fetch(dashboard(store), "/job?" + urlencode({"name": job})).text
+
+
+def test_summary_leaves_out_only_large_values():
+    scheduler, names = Scheduler(MemoryStore()), ["large", "typed"]
+    scheduler.handler("echo")(lambda value: value)
+    with Simulation(scheduler) as simulation:
+        scheduler.put_jobs(StoredJob(name, "echo", At(simulation.now), {"value": VALUES[name]}) for name in names)
+        simulation.advance(10)
+        read = partial(read_views, scheduler.store._bind(), names, None, None, with_failed_slots=True)
+        whole, (large, typed) = read(), read(with_large_values=False)
+    assert (large.kwargs, large.result, large.last.result_error) == ({"...": OMITTED}, OMITTED, None)
+    assert [replace(large, kwargs=whole[0].kwargs, last=replace(large.last, result=LARGE)), typed] == whole

@@ -1,0 +1,71 @@
+"""Leave large arguments, results and checkpoints out of the jobs that a summary reads.
+
+A summary keeps a thousand jobs in memory, but shows the values of only a few. With values of 64 KiB, each job would
+need 400 kB. So it replaces each large value with `OMITTED` as soon as its batch has been read. Never store such a job.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from itertools import batched
+
+from leaselib._formats.checkpoints import replace_result
+from leaselib._formats.decoding import DECODE_ERRORS
+from leaselib._job_rules.registry import STORED_DEFINITION_KEY
+from leaselib._leases.records import JobState, RunRecord
+from leaselib._leases.rules.jobs import with_changes
+from leaselib._leases.run_input import RunInput
+from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore
+from leaselib.errors import StoreError
+
+MAX_KEPT_LENGTH = 4096
+OMITTED = "(too large for a summary)"
+
+
+def read_without_large_values(
+    store: BoundStore, names: Iterable[str], counted: int
+) -> dict[str, JobState | StoreError]:
+    """Read jobs as `job_states` does."""
+    states: dict[str, JobState | StoreError] = {}
+    for batch in batched(names, JOBS_PER_QUERY):
+        for name, state in store.job_states(batch, counted).items():
+            states[name] = state if isinstance(state, StoreError) else _shorten_job(state)
+    return states
+
+
+def _shorten_job(state: JobState) -> JobState:
+    shortened: dict[str, str] = {}  # A run mostly has a copy of its job's definition.
+
+    def shorten_definition(text: str) -> str:
+        return shortened.get(text) or shortened.setdefault(text, _shorten_definition(text))
+
+    def shorten_run(run: RunRecord) -> RunRecord:
+        if _is_large(run.run_input) and (origin := RunInput.decode(run.run_input)).definition is not None:
+            run = run._replace(run_input=origin._replace(definition=shorten_definition(origin.definition)).encode())
+        return _shorten_payload(run)
+
+    text = dict(state.metadata).get(STORED_DEFINITION_KEY)
+    if isinstance(text, str) and _is_large(text):
+        state = with_changes(state, {STORED_DEFINITION_KEY: shorten_definition(text)})
+    newest = None if state.newest is None else shorten_run(state.newest)
+    return state._replace(newest=newest, unfinished=tuple(map(shorten_run, state.unfinished)))
+
+
+def _shorten_definition(text: str) -> str:
+    try:
+        return json.dumps(json.loads(text) | {"kwargs": {"...": OMITTED}, "types": None})
+    except DECODE_ERRORS:
+        return text  # The view reports a malformed definition.
+
+
+def _shorten_payload(run: RunRecord) -> RunRecord:
+    if run.checkpoint is None or not _is_large(run.checkpoint):
+        return run
+    if run.status == "running":
+        return run._replace(checkpoint=json.dumps(OMITTED))
+    return run._replace(checkpoint=replace_result(run.checkpoint, OMITTED)) if run.status == "success" else run
+
+
+def _is_large(text: str | None) -> bool:
+    return text is not None and len(text) > MAX_KEPT_LENGTH
