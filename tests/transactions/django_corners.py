@@ -412,8 +412,9 @@ def test_save_does_not_undo_or_repeat_an_early_start(scheduler, simulation, is_o
     simulation.advance(hours=1)
     assert scheduler.sent == ["mail"]
     with atomic(True):
-        assert not scheduler.put_job("mail", "mail", TOMORROW)
         assert scheduler.run_now("mail") == "finished"
+        assert not scheduler.put_job("mail", "mail", TOMORROW)
+        scheduler.run_now("mail")  # This one waits for the commit, and is refused there.
     simulation.advance(days=2)
     assert scheduler.sent == ["mail"]
 
