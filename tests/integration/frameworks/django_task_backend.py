@@ -145,6 +145,11 @@ def test_result_before_and_after_the_run(simulation):
     assert result.started_at == result.last_attempted_at <= result.finished_at
 
 
+def test_large_argument_and_return_value(simulation):
+    text = "x" * 60_000
+    assert after(simulation, echo.enqueue(text)).return_value == [[text], {}]
+
+
 def test_async_task_gets_its_context(simulation):
     result = asyncio.run(describe.aenqueue())
     simulation.advance(seconds=1)
