@@ -23,7 +23,9 @@ from typing import Any, NamedTuple
 from leaselib._formats.decoding import skip_invalid
 from leaselib._formats.presence import InstanceInfo
 from leaselib._job_rules import registry
+from leaselib._job_rules.slots import read_schedule
 from leaselib._leases.records import JobState
+from leaselib.schedules import At
 
 DEFAULT_MAX_ATTEMPTS = 3
 DEFAULT_JITTER_MS = 1_000
@@ -98,11 +100,17 @@ def options_of_handler(reports: Iterable[InstanceInfo], handler: str) -> Handler
 
 
 class RecordedOptions(NamedTuple):
-    """The options that an operator's action needs. See `JobOptions` for the fields."""
+    """The options that an operator's action needs. See `JobOptions` for the fields.
+
+    `has_limit` says whether `max_late` or `catch_up` was set.
+    """
 
     max_attempts: int = DEFAULT_MAX_ATTEMPTS
     max_jitter_ms: int = DEFAULT_JITTER_MS
     allows_overlap: bool = False
+    max_late_ms: int = registry.DEFAULT_MAX_LATE_MS
+    catch_up_ms: int = registry.DEFAULT_CATCH_UP_MS
+    has_limit: bool = False
 
 
 def max_jitter_ms(jitter_ms: int | None, max_late_ms: int) -> int:
@@ -120,6 +128,8 @@ def _read(state: JobState, handler: HandlerOptions) -> RecordedOptions:
     if stored is None:
         newest = registry.newest_registration(registry.registrations_of(state.metadata).values())
         fields = {} if newest is None else newest.fields()
+        limits_ms = {name: fields[f"{name}_ms"] for name in LIMIT_OPTIONS if f"{name}_ms" in fields}
+        has_limit = bool(limits_ms)
     else:
         # The scheduler's `max_late` caps the jitter even of a one-off, but `for_job` puts it into `chosen` only for a
         # recurring job. So treat every job as recurring here.
@@ -128,8 +138,18 @@ def _read(state: JobState, handler: HandlerOptions) -> RecordedOptions:
             duration_s = fields.get(name)
             if duration_s is not None:
                 fields[f"{name}_ms"] = round(duration_s * 1000)
+        chosen_s, implied_s = handler.for_job(stored.options, is_one_off=isinstance(read_schedule(stored.schedule), At))
+        limits_s = {name: chosen_s.get(name, implied_s.get(name)) for name in LIMIT_OPTIONS}
+        limits_ms = {name: round(limit_s * 1000) for name, limit_s in limits_s.items() if limit_s is not None}
+        has_limit = not LIMIT_OPTIONS.isdisjoint(chosen_s)
+        # Even after downtime, a stored job's slot may start within `max_late`. See `_config.stored`.
+        on_time_ms = limits_ms.get("max_late", registry.DEFAULT_MAX_LATE_MS) + 1
+        limits_ms["catch_up"] = max(limits_ms.get("catch_up", registry.DEFAULT_CATCH_UP_MS), on_time_ms)
     return RecordedOptions(
         max_attempts=int(fields.get("max_attempts", DEFAULT_MAX_ATTEMPTS)),
         max_jitter_ms=max_jitter_ms(fields.get("jitter_ms"), fields.get("max_late_ms", registry.DEFAULT_MAX_LATE_MS)),
         allows_overlap=fields.get("overlap") == "allow",
+        max_late_ms=int(limits_ms.get("max_late", registry.DEFAULT_MAX_LATE_MS)),
+        catch_up_ms=int(limits_ms.get("catch_up", registry.DEFAULT_CATCH_UP_MS)),
+        has_limit=has_limit,
     )

@@ -3,8 +3,8 @@
 There are five kinds of `HANDLER_PAUSES` entry:
 
 - The last pause of a handler, under the handler's name.
-- The *hold*, under the name `HOLD`. A pause of all jobs is written to each job's record, and the hold extends it to the
-  jobs that are created meanwhile. For a stored job, it acts like a pause of the job's handler.
+- The *hold*, under the name `HOLD`. A pause of all jobs is written to the record of each job that can still run, and
+  the hold extends it to the others, such as those that are created meanwhile. Instances start no stored job during it.
 - A *release*, which ends the hold early for some jobs, because they were resumed by name or prefix. Release
   2.0.0 also writes one when a handler is resumed.
 - The *mark*, under the name `UNFINISHED`. A pause or resume of all jobs writes it first, and deletes it after the last
@@ -145,13 +145,27 @@ class PausesByHandler:
             return self.hold
         return self.hold._replace(until_ms=min(end_times))
 
+    def stopping_hold(self, handler: str, job: str, now_ms: int) -> Pause | None:
+        """Return the hold if it is in effect for a job."""
+        hold = None if self.hold is None else self.hold_of(handler, job)
+        return hold if hold is not None and hold.is_active(now_ms) else None
+
+    def delayed_until_ms(self, state: JobState, now_ms: int) -> int:
+        """Return when the last pause that has delayed a job ended, or 0. For a stored job, the hold counts too."""
+        facts = state.facts
+        hold = None if self.hold is None or facts.handler is None else self.hold_of(facts.handler, state.job)
+        ends_ms = [pause.until_ms for pause in (hold, facts.last_bulk_pause) if pause and pause.until_ms is not None]
+        return max(
+            [facts.delayed_until_ms, *(end_ms for end_ms in ends_ms if (facts.since_ms or 0) <= end_ms <= now_ms)]
+        )
+
     def bulk_pause_of(self, state: JobState, now_ms: int) -> Pause | None:
         """Return the pause of all jobs if it applies to a job, whether through the job's record or through the hold."""
         facts = state.facts
-        hold = self.hold_of(facts.handler or "", state.job)
+        hold = self.stopping_hold(facts.handler or "", state.job, now_ms)
         # The record of a job in code has the bulk pause, unless the job's own pause lasts longer.
         can_be_held = facts.due_ms is not None if facts.is_stored else facts.own_pause(now_ms) is not None
-        return facts.bulk_pause(now_ms) or (hold if can_be_held and hold and hold.is_active(now_ms) else None)
+        return facts.bulk_pause(now_ms) or (hold if can_be_held else None)
 
     def active_pause(self, handler: str | None, now_ms: int) -> Pause | None:
         """Return a handler's own pause if it is in effect."""

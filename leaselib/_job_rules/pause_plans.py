@@ -2,7 +2,8 @@
 
 A *bulk* pause is a pause of all jobs, and a job's *own* pause is any other. They are independent, so each plan changes
 only one of them. The key `paused` holds the one that ends last. If that is the bulk pause, the key `bulk_pause` keeps
-the own pause. Otherwise only the hold keeps the bulk pause, so a plan that can shorten the own pause is given `bulk`.
+the own pause, even if that has ended. Otherwise only the hold keeps the bulk pause, so a plan that can shorten the own
+pause is given `bulk`.
 
 During a bulk pause, a new own pause changes only `bulk_pause`. So a plan that keeps or ends the own pause guards
 that key too.
@@ -10,8 +11,9 @@ that key too.
 
 from __future__ import annotations
 
+from leaselib._job_rules.pauses import delayed_from_ms
 from leaselib._leases.job_facts import JobFacts
-from leaselib._leases.metadata import MetadataChanges, Pause
+from leaselib._leases.metadata import RESTORE_ACTOR, MetadataChanges, Pause
 from leaselib._leases.requests import Change
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
@@ -46,17 +48,19 @@ def plan_bulk_pause(facts: JobFacts, pause: Pause) -> Change | None:
     """Return the change that adds a job to a pause of all jobs, or None if it is paused for at least as long."""
     if _lasts_as_long(facts.active_pause(pause.since_ms), pause):
         return None
-    changes = bulk_pause_changes(pause, facts.own_pause(pause.since_ms))
-    return Change(changes | _paused_from_change(facts, pause), facts.expected("paused", "bulk_pause"))
+    return Change(bulk_pause_changes(pause, facts.last_own_pause), facts.expected("paused", "bulk_pause"))
 
 
 def plan_following_hold(facts: JobFacts, hold: Pause, now_ms: int) -> Change | None:
     """Return the change for a job in code that the last pause of all jobs, or the end of that pause, has missed."""
-    is_paused_or_resumed_since = facts.pause is not None and facts.pause.since_ms >= hold.since_ms
+    pause = facts.pause
     if hold.is_active(now_ms):
-        return None if is_paused_or_resumed_since else plan_bulk_pause(facts, hold)
-    if facts.pause is not None and facts.pause.since_ms == hold.since_ms:
-        return plan_bulk_resume(facts, hold._replace(until_ms=now_ms, since_ms=now_ms))
+        is_paused_or_resumed_since = pause is not None and pause.since_ms >= hold.since_ms
+        was_only_restored = pause is not None and pause.actor == RESTORE_ACTOR
+        return None if is_paused_or_resumed_since and not was_only_restored else plan_bulk_pause(facts, hold)
+    # No resume looks for a hidden job. A listed job may have been imported with a pause that is not this store's.
+    if pause is not None and (pause.since_ms == hold.since_ms or (facts.is_unlisted and hold.covers(pause.since_ms))):
+        return plan_bulk_resume(facts, now_ms)
     return None
 
 
@@ -75,15 +79,24 @@ def plan_own_resume(facts: JobFacts, ended: Pause, bulk: Pause | None) -> Change
     """
     if facts.own_pause(ended.since_ms) is None:
         return None
-    changes = pause_changes(ended) if bulk is None else bulk_pause_changes(bulk, None)
+    changes = pause_changes(ended) if bulk is None else bulk_pause_changes(bulk, ended)
     return Change(changes, facts.expected("paused", "bulk_pause"))
 
 
-def plan_bulk_resume(facts: JobFacts, ended: Pause) -> Change | None:
+def plan_bulk_resume(facts: JobFacts, now_ms: int) -> Change | None:
     """Return the change that takes a job out of a pause of all jobs, or None if its record has no such pause."""
-    if facts.bulk_pause(ended.since_ms) is None:
+    pause = facts.bulk_pause(now_ms)
+    if pause is None:
         return None
-    return Change(pause_changes(facts.own_pause(ended.since_ms) or ended), facts.expected("paused", "bulk_pause"))
+    from_ms = delayed_from_ms(facts, now_ms, is_one_off=False)
+    changes = end_of_delay_changes(facts, now_ms) | {"delayed_from": [min(pause.since_ms, now_ms), from_ms or now_ms]}
+    return Change(changes, facts.expected("paused", "bulk_pause", "delayed_from"))
+
+
+def end_of_delay_changes(facts: JobFacts, end_ms: int) -> MetadataChanges:
+    """Return the changes that remove a pause of all jobs. A stored resume would make the store refuse its slots."""
+    own = facts.last_own_pause
+    return {"paused": None if own is None else list(own), "bulk_pause": None, "delayed_until": end_ms}
 
 
 def _changes_for_both(own: Pause, bulk: Pause | None) -> MetadataChanges:
@@ -101,8 +114,8 @@ def bulk_pause_changes(pause: Pause, own: Pause | None) -> MetadataChanges:
 
 
 def _paused_from_change(facts: JobFacts, pause: Pause) -> MetadataChanges:
-    """Return the change that records when a pause begins, unless it continues one that is in effect."""
-    return {} if facts.active_pause(pause.since_ms) else {"paused_from": pause.since_ms}
+    """Return the change that records when an own pause begins, unless it continues one that is in effect."""
+    return {} if facts.own_pause(pause.since_ms) else {"paused_from": pause.since_ms}
 
 
 def _lasts_as_long(current: Pause | None, pause: Pause) -> bool:

@@ -1,7 +1,10 @@
-"""Decide which of a job's slots a pause skips, so that the planner, operator actions and monitoring agree.
+"""Decide what a pause does to a job's slots, so that the planner, operator actions and monitoring agree.
 
-A stored job can have two pauses: its own and its handler's. The store keeps only the last pause of each, which may have
-ended. A pause *covers* the slots that it skips. They count as `paused`, and so need no rerun.
+A job's own pause and its handler's *cover* recurring slots, which are skipped as `paused`, and so need no rerun. The
+store keeps only the last pause of each kind, which may have ended.
+
+A pause of all jobs *delays* slots instead, as a downtime does. So does any pause of a one-off. The store itself keeps
+the last slot of a stored job due, and `_missing.delays` does that for all other delayed slots.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from collections.abc import Iterable
 from leaselib._job_rules.slots import latest_slot_ms
 from leaselib._leases import rules
 from leaselib._leases.job_facts import JobFacts
-from leaselib._leases.metadata import Pause
+from leaselib._leases.metadata import RESTORE_ACTOR, Pause
 from leaselib.schedules import Schedule
 
 CLAIM_TRANSIT_MS = 500
@@ -21,6 +24,8 @@ MAX_COVERED_MS = 10_000
 
 Without this limit, a pause of two seconds could silently drop a daily run that has a jitter of minutes.
 """
+UNSAVED_DELAY_MS = 1_500
+"""If the record does not say from when a pause delays slots, include this time before it, for the default jitter."""
 
 
 def is_paused(facts: JobFacts, handler_pause: Pause | None, now_ms: int) -> bool:
@@ -29,6 +34,47 @@ def is_paused(facts: JobFacts, handler_pause: Pause | None, now_ms: int) -> bool
         return True
     own_pause = facts.pause
     return own_pause is not None and own_pause.is_active(now_ms)
+
+
+def delaying_pause(facts: JobFacts, now_ms: int, *, is_one_off: bool) -> Pause | None:
+    """Return the pause in a job's record if it delays slots. It may have ended."""
+    return facts.last_bulk_pause or (facts.pause if is_one_off and _waits_for_own_pause(facts, now_ms) else None)
+
+
+def covering_pause(facts: JobFacts, now_ms: int, *, is_one_off: bool) -> Pause | None:
+    """Return a job's last own pause, unless that delays its slot."""
+    return None if is_one_off and _waits_for_own_pause(facts, now_ms) else facts.last_own_pause
+
+
+def _waits_for_own_pause(facts: JobFacts, now_ms: int) -> bool:
+    """Return whether a one-off is in code, and its last own pause delays it."""
+    pause = facts.last_own_pause
+    if pause is None or facts.is_stored:
+        return False
+    if pause.is_active(now_ms):
+        return True
+    if pause.is_resume and pause.actor == RESTORE_ACTOR:
+        return False  # The slot may have run before the restore.
+    was_skipped_by_2_1 = facts.is_defined and facts.due_ms is None and facts.delay is None
+    return not was_skipped_by_2_1
+
+
+def was_delayed(facts: JobFacts, slot_ms: int, now_ms: int) -> bool:
+    """Return whether the slot of a one-off in code waits for a pause, or has done so."""
+    pause = delaying_pause(facts, now_ms, is_one_off=True)
+    return (pause is not None and pause.covers(slot_ms)) or slot_ms < facts.delayed_until_ms
+
+
+def delayed_from_ms(facts: JobFacts, now_ms: int, *, is_one_off: bool) -> int | None:
+    """Return the time from which slots are delayed, even if the job's due time has passed them."""
+    pause = delaying_pause(facts, now_ms, is_one_off=is_one_off)
+    if facts.delay is not None:
+        since_ms, from_ms = facts.delay
+        # Release 2.1.0 leaves the key behind when it ends or replaces a pause.
+        if is_one_off or facts.delayed_until_ms >= since_ms or (pause is not None and pause.since_ms == since_ms):
+            return from_ms
+    # A pause that has run out under release 2.1.0 has skipped its slots for good.
+    return pause.since_ms - UNSAVED_DELAY_MS if pause is not None and pause.is_active(now_ms) else None
 
 
 def covered_from_ms(schedule: Schedule, since_ms: int, max_jitter_ms: int) -> int:
@@ -66,7 +112,7 @@ def next_run_ms(
     *,
     last_slot_waits: bool,
 ) -> int | None:
-    """Return when a job next runs. A stored job's last slot waits until the pauses end, and other slots are skipped."""
+    """Return when a job next runs. With `last_slot_waits`, its last slot waits until the pauses end."""
     end_ms = pause_end_ms(pauses, now_ms)
     if slot_ms is None or end_ms == rules.MAX_TIME_MS:
         return None
@@ -79,15 +125,21 @@ def next_run_ms(
 
 
 def paused_periods(
-    facts: JobFacts, handler_pause: Pause | None, schedule: Schedule, now_ms: int, max_jitter_ms: int
+    facts: JobFacts,
+    handler_pause: Pause | None,
+    schedule: Schedule,
+    now_ms: int,
+    max_jitter_ms: int,
+    *,
+    is_one_off: bool = False,
 ) -> list[range]:
-    """Return the periods up to now whose slots a pause covers.
+    """Return the periods up to now whose slots a pause covers. `handler_pause` must not include the hold.
 
     A slot that was already waiting before a period gets no run either, because the planner continues after the last
     period. The exception is the last slot of a stored job's schedule, which runs after the pause.
     """
     periods = []
-    if (pause := facts.pause) is not None:
+    if (pause := covering_pause(facts, now_ms, is_one_off=is_one_off)) is not None:
         if facts.paused_from_ms is not None:  # A resume overwrites `pause`, but this key keeps the pause's start.
             start_ms = covered_from_ms(schedule, facts.paused_from_ms, max_jitter_ms)
         elif pause.is_resume:

@@ -1,8 +1,8 @@
 """Decide whether all jobs are paused, or only some of them, for `status` and the dashboard.
 
-A pause of all jobs and its resume both write to each job, so either can stop halfway, as when a web server ends the
-request. The action's mark shows that (see `_job_rules.handler_pauses`). An import and release 2.0.0 write no mark, so
-the jobs that have been read are examined too.
+A pause of all jobs and its resume both write to each live job, so either can stop halfway, as when a web server ends
+the request. The action's mark shows that (see `_job_rules.handler_pauses`). An import and release 2.0.0 write no mark,
+so the jobs that have been read are examined too.
 """
 
 from __future__ import annotations
@@ -11,14 +11,12 @@ from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 from leaselib._job_rules.handler_pauses import PausesByHandler
-from leaselib._job_rules.slots import read_schedule
 from leaselib._leases.records import pause_view
 from leaselib._leases.views import Override
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
-from leaselib.schedules import At
 
 
 class PauseOfAllJobs(NamedTuple):
@@ -56,9 +54,9 @@ def find_pause_of_all_jobs(pauses: PausesByHandler, now_ms: int, jobs: Iterable[
 def _was_missed(job: JobView, pauses: PausesByHandler, now_ms: int) -> bool:
     """Return whether a job still runs during the hold, although it was not exempted.
 
-    The hold stops a stored job by itself. A one-off in code may be newer than the pause, and is then meant to run.
+    The hold stops a stored job by itself.
     """
-    if job.handler is not None or job.paused or job.next is None or isinstance(read_schedule(job.schedule), At):
+    if job.handler is not None or job.paused or job.next is None:
         return False
     hold = pauses.hold_of("", job.name)
     if hold is None or not hold.is_active(now_ms):

@@ -97,7 +97,7 @@ class Decisions(BulkActions):
                 if not decision.releases:
                     deletion = plan_delete(state, now_ms)
                     return deletion and Change(deletion.changes, deletion.expected | state.facts.expected("doubt"))
-                new = doubt.release_job(new, pauses.of_job(state.facts.handler or "", state.job), now_ms)
+                new = doubt.release_job(new, pauses.own.get(state.facts.handler or ""), now_ms)
             return doubt.change_between(state, new)
 
         def write(plans: dict[str, Plan]) -> dict[str, Result]:
@@ -129,7 +129,7 @@ class Decisions(BulkActions):
             return  # The slot has been rerun since the restore.
 
         def settle(state: JobState, now_ms: int) -> Change | None:
-            handler_pause = pauses.of_job(state.facts.handler or "", state.job)
+            handler_pause = pauses.own.get(state.facts.handler or "")
             return doubt.change_between(state, doubt.settled(state, handler_pause, now_ms))
 
         update_job(self._store, state.job, settle)  # The rerun supersedes the due slots.

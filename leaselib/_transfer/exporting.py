@@ -16,12 +16,13 @@ from leaselib._job_rules import later_tries, run_requests, withdrawals
 from leaselib._job_rules.handler_pauses import PausesByHandler
 from leaselib._job_rules.pause_plans import plan_bulk_pause
 from leaselib._job_rules.registry import StoredDefinition, definition_of_run, schedule_in_code, stored_definition_of
+from leaselib._job_rules.slots import schedule_of
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.requests import ListRuns
 from leaselib._leases.rules import is_original_success
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._leases.run_input import RunInput
-from leaselib._missing import doubt, failed_runs
+from leaselib._missing import delays, doubt, failed_runs
 from leaselib._operations.results import JobErrors
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection, hidden_jobs
@@ -88,7 +89,7 @@ def export_lines(store: BoundStore, result: ExportResult) -> Iterator[Line]:
                 # `portable_state` drops the failures whose work a later run has done. The export may omit that later
                 # run, so the new store would otherwise list them as missing.
                 review = read_review(store, doubt.without_hold(state))
-                portable = _with_hold(review.portable_state(), pauses, now_ms)
+                portable = _with_hold(_with_delayed_slots(review.portable_state(), now_ms), pauses, now_ms)
                 # The review may have read the job again, and found a newer run. That read counts only one run.
                 older_runs = _older_runs(store, review.state._replace(counts=state.counts))
                 job = job_item(portable, now_ms, [*review.failures, *older_runs])
@@ -106,6 +107,11 @@ def export_lines(store: BoundStore, result: ExportResult) -> Iterator[Line]:
         yield End()
 
 
+def _with_delayed_slots(state: JobState, now_ms: int) -> JobState:
+    """Return a job whose due time is its first delayed slot, even if a refused claim has passed that."""
+    return with_changes(state, delays.restore_due_time(state, schedule_of(state), now_ms))
+
+
 def _with_hold(state: JobState, pauses: PausesByHandler, now_ms: int) -> JobState:
     """Give a stored job that was created during a pause of all jobs that pause.
 
@@ -114,8 +120,8 @@ def _with_hold(state: JobState, pauses: PausesByHandler, now_ms: int) -> JobStat
     facts = state.facts
     if facts.handler is None or facts.due_ms is None:
         return state
-    hold = pauses.hold_of(facts.handler, state.job)
-    change = plan_bulk_pause(facts, hold) if hold is not None and hold.is_active(now_ms) else None
+    hold = pauses.stopping_hold(facts.handler, state.job, now_ms)
+    change = None if hold is None else plan_bulk_pause(facts, hold)
     return state if change is None else with_changes(state, change.changes)
 
 
@@ -187,9 +193,8 @@ def _job_item(state: JobState, records: list[RunRecord], now_ms: int) -> JobItem
 
     if facts.pause is not None:
         job = job._replace(pause=facts.pause, paused_from_ms=facts.paused_from_ms)
-    own_pause = facts.own_pause(now_ms)
-    if own_pause != facts.active_pause(now_ms):  # A pause of all jobs is in effect.
-        job = job._replace(is_bulk_pause=True, own_pause=own_pause)
+    if facts.last_bulk_pause is not None:
+        job = job._replace(is_bulk_pause=True, own_pause=facts.last_own_pause)
     if facts.is_unlisted:
         job = job._replace(hidden_until_ms=facts.expires_ms)
     return job if facts.is_stored else _as_job_in_code(job, state)

@@ -15,6 +15,7 @@ from leaselib._leases.rules.jobs import with_changes
 from leaselib._missing import doubt
 from leaselib._missing.kinds import is_one_off
 from leaselib._transfer.items import JobItem
+from leaselib.schedules import At
 
 
 def can_merge(job: JobItem, state: JobState, backup_ms: int, emptied_ms: int) -> bool:
@@ -36,8 +37,8 @@ def is_lost_one_off(state: JobState) -> bool:
 def merge(job: JobItem, state: JobState, backup_ms: int, emptied_ms: int, now_ms: int) -> tuple[JobState, list[str]]:
     """Return the store's job with the additions from the backup, and the words for each addition."""
     facts, additions = state.facts, []
-    if facts.pause is None and not facts.is_stored:
-        state = with_changes(state, doubt.no_catch_up(emptied_ms))
+    if facts.last_own_pause is None and not facts.is_stored:
+        state = with_changes(state, doubt.no_catch_up(facts, emptied_ms))
 
     own_pause = job.own_pause if job.is_bulk_pause else job.pause
     was_paused_or_resumed = doubt.pause_of_operator(state) is not None and facts.bulk_pause(now_ms) is None
@@ -69,12 +70,13 @@ def _missing_in_backup(job: JobItem) -> list[MissingRange]:
 
 
 def _slots_since_backup(job: JobItem, last_ms: int) -> list[MissingRange]:
-    """Return the one range from the backup's due time up to a time. It leaves out the backup's pause."""
+    """Return the one range from the backup's due time up to a time. It leaves out the job's own pause."""
     if job.stored is not None:
         text, due_ms = job.stored.definition.schedule, job.stored.due_ms
     else:
         text, due_ms = (job.override and job.override.schedule) or job.code_schedule or "", job.code_due_ms
-    if due_ms is not None and job.pause is not None and job.pause.covers(due_ms):
-        schedule, until_ms = read_schedule(text), job.pause.until_ms
+    schedule, pause = read_schedule(text), job.own_pause if job.is_bulk_pause else job.pause
+    if due_ms is not None and pause is not None and pause.covers(due_ms) and not isinstance(schedule, At):
+        until_ms = pause.until_ms
         due_ms = None if schedule is None or until_ms is None else schedule.next_ms(until_ms - 1)
     return [] if due_ms is None else doubt.slots_between(text, due_ms, last_ms)

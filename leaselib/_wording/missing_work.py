@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from leaselib._leases.metadata import FAILED, MAX_MISSING_RANGES, MissingRange
+from leaselib._leases.metadata import FAILED, MAX_MISSING_RANGES, MissingRange, format_skip_count
 from leaselib._leases.records import JobState
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_iso
@@ -25,6 +25,8 @@ NOTHING_TO_REPAIR = "a repair has nothing to rerun"
 """Shown if `needs_rerun` is False. Work may still be missing, such as cancelled work, which a repair omits."""
 NEEDS_NO_RERUN = "The job's next success does this work, so it needs no rerun."
 """The explanation in the `skip` event when a job with `covers_missed` loses slots."""
+LOST_IN_PAUSE = "All jobs were paused."
+"""The explanation in the `skip` event for the slots that a pause of all jobs has lost. They cause no alert."""
 NOT_A_SLOT = "No thread was free for this manual run. Request it again."
 """The explanation in the `skip` event of a refused `run_now()`. That run is no scheduled slot, so no slot is lost."""
 NOT_A_SLOT_HUNG = (
@@ -53,6 +55,16 @@ def describe_dropped(dropped: Sequence[MissingRange]) -> str:
     return (
         f"Its list of missing work keeps {MAX_MISSING_RANGES} ranges, so these slots were dropped: "
         f"{describe(dropped)}. You can still rerun each of them by its time. Rerun or dismiss the others to make room."
+    )
+
+
+def describe_losses_of_pause(slot_count: int, job_count: int) -> str:
+    """Say how many slots a pause of all jobs has lost, and how to rerun or dismiss them."""
+    slots = "1 slot" if slot_count == 1 else f"{format_skip_count(slot_count)} slots"
+    jobs = "1 job" if job_count == 1 else f"{job_count:,} jobs"
+    return (
+        f"The pause has left {slots} of {jobs} without a run. {suggest_command('status --lost')} lists all lost slots. "
+        f"Rerun them with {suggest_command('rerun --missing')}, or dismiss them with {suggest_command('dismiss')}."
     )
 
 

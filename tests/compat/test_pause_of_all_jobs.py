@@ -2,6 +2,9 @@
 
 import subprocess
 import sys
+from contextlib import ExitStack
+from datetime import timedelta
+from functools import partial
 
 import pytest
 
@@ -9,11 +12,26 @@ from leaselib import Every, open_store, overview
 from leaselib._monitoring.pause_of_all_jobs import find_pause_of_all_jobs
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._util.clock import to_ms
+from tests.support.deadlines import deadline
 from tests.support.instance_info import register_instance
 from tests.support.interruptions import cut_off
+from tests.support.programs import PROJECT_ROOT
 from tests.support.releases import PREVIOUS_RELEASE, extract_release
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
+WORKER = """
+import sys
+from datetime import datetime
+from leaselib import Every, Scheduler
+
+scheduler = Scheduler(sys.argv[1], jitter=0, poll_interval=0.2)
+scheduler.add(lambda: None, Every(1), name="tick")
+scheduler.handler("mail", catch_up="50m")(lambda: None)
+with scheduler:
+    scheduler.add(lambda: None, Every(hours=1, start=datetime.fromisoformat(input())), name="billing", catch_up="50m")
+    sys.stdin.read()
+"""
 
 
 @pytest.fixture
@@ -63,3 +81,49 @@ def test_previous_release_ignores_the_mark_of_an_unfinished_pause_and_can_end_th
     assert state_of(store) == ("partly paused", ["digest"])
     assert old_command("resume").stderr == ""
     assert state_of(store) == (None, [])
+
+
+@pytest.mark.parametrize(
+    ("workers", "pauses", "resumes"),
+    [
+        (["old", "new"], "old", "new"),
+        pytest.param(["old", "new"], "new", "new", marks=pytest.mark.release),
+        pytest.param(["old"], "new", "new", marks=pytest.mark.release),
+        pytest.param(["new"], "old", "new", marks=pytest.mark.release),
+        pytest.param(["new"], "old", "timed", marks=pytest.mark.release),
+        pytest.param(["old", "new"], "new", "old", marks=pytest.mark.release),
+        pytest.param(["old"], "new", "timed", marks=pytest.mark.release),
+    ],
+)
+def test_instances_of_both_releases_obey_a_pause_of_either(url, tmp_path, workers, pauses, resumes):
+    roots = {"old": extract_release(PREVIOUS_RELEASE, tmp_path), "new": PROJECT_ROOT}
+
+    def command(release, *words):
+        arguments = [sys.executable, "-m", "leaselib", words[0], url, *words[1:]]
+        subprocess.run(arguments, cwd=roots[release], check=True, capture_output=True)
+
+    def outcomes():
+        return [len(store.runs(job.name)) + len(job.lost) for job in overview(store, ["billing", "digest"])]
+
+    with open_store(url) as store, ExitStack() as stack:
+        start = partial(subprocess.Popen, [sys.executable, "-c", WORKER, url], stdin=subprocess.PIPE, text=True)
+        processes = [stack.enter_context(start(cwd=roots[release])) for release in workers]
+        until(lambda: len(store.instances()) == len(workers) and store.runs("tick"), within_s=60)
+        slot = store.now().replace(microsecond=0) + timedelta(seconds=10)
+        store.put_job("digest", "mail", Every(hours=1, start=slot))
+        for process in processes:
+            print(slot.isoformat(), file=process.stdin, flush=True)
+        until(lambda: store.has_job("billing"))
+        end = slot + timedelta(seconds=3)
+        command(pauses, "pause", "--yes", *(["--until", end.isoformat()] if resumes == "timed" else []))
+        paused = store.now()
+        with deadline():
+            assert paused < slot
+        until(lambda: store.now() > slot + timedelta(seconds=1.5))
+        assert (store.runs("tick")[0].slot <= paused, store.runs("billing"), store.runs("digest")) == (True, [], [])
+        if resumes != "timed":
+            command(resumes, "resume")
+        until(lambda: store.runs("tick")[0].slot > end + timedelta(seconds=1))
+        if resumes == "new" or (resumes == "timed" and workers == ["new"]):  # Otherwise release 2.1.0 skips the slots.
+            until(lambda: outcomes() == [1, 1])
+        assert max(outcomes()) <= 1

@@ -32,7 +32,7 @@ def test_timed_pause_prints_local_and_utc_end(cli, db):
 
 
 def test_pause_and_resume_default_to_all_jobs(cli, db):
-    assert cli("pause", db.url) == (0, "There are no jobs yet. New jobs are paused.\n", "")
+    assert cli("pause", db.url) == (0, "No job is waiting to run. New jobs are paused.\n", "")
     assert cli("resume", db.url) == (0, "Ended the pause of all jobs.\n", "")
     db.add_run("a")
     db.add_run("b\u202e")

@@ -76,7 +76,7 @@ def test_all_views_agree_while_pauses_begin_and_end(site, command, kinds, order,
             site.store.put_job("digest", "mail", Every(minutes=10))
         command("pause", *WORDS[kind], "--reason", f"because-{kind}")
     site.store.put_job("digest", "mail", Every(minutes=10))
-    remaining = list(kinds)
+    remaining, ended = list(kinds), None
     while remaining:
         site.advance(minutes=10)
         assert_paused_by(remaining, site, command)
@@ -87,7 +87,7 @@ def test_all_views_agree_while_pauses_begin_and_end(site, command, kinds, order,
         assert all(WARNINGS[kind] in warnings for kind in remaining if (ended, kind) != ("handler", "own"))
     site.advance(minutes=10)
     assert_paused_by((), site, command)
-    assert site.done.count("digest") == 1
+    assert site.done.count("digest") == (2 if ended == "all" else 1)  # Only a pause of all jobs is caught up.
 
 
 @pytest.mark.parametrize(
@@ -118,6 +118,7 @@ def test_finished_jobs_can_be_deleted_during_a_pause_of_all_jobs_unless_they_hav
 
 
 def test_job_that_is_written_back_during_a_pause_of_all_jobs_runs_afterwards(site):
+    site.advance(minutes=1)
     site.store.put_job("digest", "mail", Every(minutes=10))
     site.store.pause()
     site.store.put_job("digest", "mail", Every(minutes=10), paused=site.store.get_job("digest").paused)

@@ -263,7 +263,11 @@ def test_resume_says_that_the_pause_of_the_handler_remains(site):
 
 @pytest.mark.parametrize(
     ("action", "promise", "done"),
-    [("run", "instead of at its time", ["launch"]), ("cancel", "will not run", []), ("pause", "it is skipped", [])],
+    [
+        ("run", "instead of at its time", ["launch"]),
+        ("cancel", "will not run", []),
+        ("pause", "waits for the end", ["launch"]),
+    ],
 )
 def test_forms_of_a_one_off_in_code_keep_their_word(site, action, promise, done):
     site.scheduler.at(START + 5 * HOUR, name="launch")(lambda ctx: site.work(ctx))

@@ -48,7 +48,10 @@ def test_buttons_begin_and_end_a_pause_that_every_page_shows(site):
     put_mail(site, "mail:2")
     site.advance(hours=1)
     assert (site.done, notices(site)) == ([], {PAUSED})
-    site.submit(site.open("/audit"), "resume_all")
+    page = site.submit(site.open("/audit"), "resume_all")
+    assert "It has left 1 slot without a run. Rerun or dismiss the lost slots below." in page.text
+    assert forms_for(page, "rerun_all_missing")
+    site.submit(page, "dismiss_all")
     site.advance(minutes=1)
     assert (sorted(site.done), notices(site)) == (["mail:1", "mail:2"], {None})
     assert "All is well" in site.open("/").text

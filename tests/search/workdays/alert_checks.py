@@ -45,6 +45,7 @@ def _objection(day, alert):
     for since_ms, until_ms in day.pauses(job):
         if since_ms + SCAN_MS < read_ms and alert.at_ms < until_ms:
             return "the job was paused"
+    for since_ms, until_ms in day.skipping_pauses(job):
         if since_ms + SCAN_MS < slot_ms < until_ms - SCAN_MS and not is_one_off:
             return "the job was paused at that time"
     settling = ("won",) if is_one_off else ("won", "overlap")

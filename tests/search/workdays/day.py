@@ -8,6 +8,7 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from itertools import groupby
+from operator import attrgetter
 from types import SimpleNamespace
 
 from tests.search.workdays.plan import CODE, HEARTBEAT_MS, Definition
@@ -75,11 +76,11 @@ def is_cancelled(run) -> bool:
     return (run.error or "").startswith("cancelled by ")
 
 
-def _paused_periods(entries):
+def _paused_periods(entries, pause_of=attrgetter("pause")):
     """Yield the periods that a series of stored pauses covers. Each lasts until its end or until it is replaced."""
-    changes = [next(same) for _, same in groupby(entries, lambda entry: entry.pause)]
+    changes = [next(same) for _, same in groupby(entries, pause_of)]
     for change, replaced_ms in zip(changes, [*(one.at_ms for one in changes[1:]), math.inf], strict=False):
-        until_ms, since_ms = change.pause or (0, 0)
+        until_ms, since_ms = pause_of(change) or (0, 0)
         if until_ms is None or until_ms > change.at_ms:
             yield since_ms, min(until_ms or math.inf, replaced_ms)
 
@@ -119,6 +120,7 @@ class Day:
         self.editions: dict[str, list[Edition]] = defaultdict(list)
         self.overrides: dict[str, list[Edition]] = defaultdict(list)
         self._pauses = {}
+        self._skipping_pauses = {}
         self._lost_records = {}
         self._read_instances()
         self._read_editions()
@@ -256,6 +258,14 @@ class Day:
             self._pauses[job] = [period for entries in series for period in _paused_periods(entries)]
         return self._pauses[job]
 
+    def skipping_pauses(self, job):
+        """Return the periods of the job's own pauses and its handler's. A pause of all jobs skips no slot."""
+        if job not in self._skipping_pauses:
+            of_handler = [entry for entry in self.entries("handler_pause") if entry.handler == source_of(job)]
+            own = _paused_periods(self.entries("record", job), lambda record: getattr(record, "own_pause", None))
+            self._skipping_pauses[job] = [*own, *_paused_periods(of_handler)]
+        return self._skipping_pauses[job]
+
     def _holds_of(self, job):
         """Return the changes of the hold that concern a job. A job in code is paused only through its record."""
         source = source_of(job)
@@ -296,7 +306,14 @@ class Day:
         records = [record for record in self.entries("record", job) if record.skipped and record.skipped[0] == slot_ms]
         found = [(claim.at_ms, claim.outcome) for claim in claims] + [(one.at_ms, one.skipped[1]) for one in records]
         found += [(event.at_ms, event.reason) for event in self._recorded_ranges(job) if self._covers(event, slot_ms)]
-        return sorted(refusal for refusal in found if refusal[1] in ("overlap", "superseded", "paused"))
+        refusals = sorted(refusal for refusal in found if refusal[1] in ("overlap", "superseded", "paused"))
+        # If only a pause of all jobs has refused the slot, the slot must still run or be listed.
+        return [
+            (at_ms, reason)
+            for at_ms, reason in refusals
+            if reason != "paused"
+            or any(since <= at_ms and slot_ms < until for since, until in self.skipping_pauses(job))
+        ]
 
     def _recorded_ranges(self, job):
         """Yield the events about overlaps and pauses that the store holds only as the start of a streak of skips."""

@@ -1,14 +1,16 @@
 """Follow each slot through the writes to its job's record, and check the promise about slots that did not run.
 
-A slot is promised if it belongs to the schedule that is in force at its time. It must run, or be skipped because of a
-pause or another run. Any other slot is lost, and stays listed until its rerun succeeds or an operator dismisses it.
+A slot is promised if it belongs to the schedule that is in force at its time. It must run, or be skipped because of
+another run, the job's own pause or its handler's. Any other slot is lost, even in a pause of all jobs. It stays listed
+until its rerun succeeds or an operator dismisses it.
 
 The exemptions are:
 
 - A deletion, which ends the promise. That includes the expiry of a stored job and the removal of a job in code.
 - A slot that came due while a new schedule was on its way to the store.
 - A one-off that gets a new time. It is promised at that time instead.
-- A slot that was within its jitter when a pause came.
+- A slot that was within its jitter when the job or its handler was paused.
+- A claim that a pause of all jobs refuses may pass its slot, but the slot must be accounted for by the end.
 - A slot that overlapped an attempt of an earlier run. That attempt had a live lease at the slot's time, or started
   while the slot was waiting. Renewing an expired lease excuses no earlier slot, nor does a label such as `superseded`.
   A slot that the run has displaced is listed by a later write, which `list_checks` requires.
@@ -75,6 +77,8 @@ class _Ledger:
         self._open |= self._promised(before, after)
         self._open -= {slot_ms for slot_ms in self._open if self._is_accounted_for(slot_ms, before, after)} | listed
         passed = {slot_ms for slot_ms in self._open if _is_due(slot_ms, before) and not _is_due(slot_ms, after)}
+        if after.request == "ClaimRequest" and after.pause != getattr(after, "own_pause", None):
+            passed = {slot_ms for slot_ms in passed if not self._was_refused_as_paused(slot_ms, after.at_ms)}
         if passed and after.claimed_under in (None, before.schedule):
             reason = f" as {after.skipped[1]}" if after.skipped not in (None, before.skipped) else ""
             subject = f"{writer} passed {self._describe(passed)}{reason}"
@@ -100,6 +104,10 @@ class _Ledger:
         stale = {slot_ms for slot_ms in listed if self._was_repaired(slot_ms, end_ms - RECORDING_MS)}
         if stale and record.schedule and has_instance:
             yield Violation("L22", f"{self._describe(stale)} was rerun successfully, but is listed at the end")
+
+    def _was_refused_as_paused(self, slot_ms, at_ms):
+        claims = self._day.entries("claim", self._job)
+        return any(one.outcome == "paused" and one.slot_ms == slot_ms and one.at_ms <= at_ms for one in claims)
 
     def _promised(self, before, after):
         definition = Definition(*before.schedule)

@@ -18,7 +18,8 @@ from tests.search.workdays.plan import DEFAULT_CATCH_UP_MS, JITTER_MS
 
 def is_skipped_by_pause(day, job, slot_ms, now_ms):
     return any(
-        since_ms <= now_ms and since_ms - JITTER_MS <= slot_ms < until_ms for since_ms, until_ms in day.pauses(job)
+        since_ms <= now_ms and since_ms - JITTER_MS <= slot_ms < until_ms
+        for since_ms, until_ms in day.skipping_pauses(job)
     )
 
 

@@ -258,6 +258,7 @@ class World:
             ],
             "skipped": skipped and [skipped[0] - START_MS, *skipped[1:]],
             "pause": _times(metadata["paused"][:2]) if "paused" in metadata else None,
+            "own_pause": _times(own[:2]) if (own := _own_pause(metadata)) else None,
             "is_hidden": "removed" in metadata or None,
             "reported_ms": _times([metadata.get("reported")])[0],
         }
@@ -320,6 +321,12 @@ def _split(requests):
 
 def _times(store_times_ms):
     return [None if time_ms is None else time_ms - START_MS for time_ms in store_times_ms]
+
+
+def _own_pause(metadata):
+    """Return the job's own last pause. While a pause of all jobs is in its place, `bulk_pause` has it."""
+    pause, (bulk_since_ms, *replaced) = metadata.get("paused"), metadata.get("bulk_pause", [None])
+    return replaced if pause and pause[1] == bulk_since_ms else pause
 
 
 def _schedule_in_force(metadata):

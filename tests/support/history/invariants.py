@@ -68,7 +68,8 @@ INVARIANTS = {
     "S44": "A slot never runs twice at once, and is not rerun after its work is done unless an operator names it.",
     "S45": "Each slot has succeeded, is listed, was dismissed, was skipped by a pause or behind another slot's work, "
     "or was dropped with a warning. The first slot during a rerun, an extra run or a run that is continued after a "
-    "downtime is not skipped, nor is a slot that was due before the run that blocks it started.",
+    "downtime is not skipped, nor is a slot that was due before the run that blocks it started. A pause of all jobs "
+    "skips no slot.",
     "S46": "A bulk repair reruns no slot whose last try was cancelled, or whose call is known to hang. A rerun "
     "without a slot does not choose a hung one either. Both also hold while its instance stalls for under a minute.",
     "S47": "While its calls succeed, a repair does not make a job's list of missing work longer.",

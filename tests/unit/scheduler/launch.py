@@ -12,8 +12,8 @@ FAR_AHEAD = At("2099-01-01T00:00Z")
 class Launch:
     """An application with a one-off in code, an hour after `START`."""
 
-    def __init__(self, url="memory://"):
-        self.scheduler, self.slots, self.alerts = Scheduler(url), [], []
+    def __init__(self, url="memory://", **options):
+        self.scheduler, self.slots, self.alerts = Scheduler(url, **options), [], []
         self.scheduler.on_problem(lambda subject, text: self.alerts.append(subject))
         self.define(START + HOUR)
 

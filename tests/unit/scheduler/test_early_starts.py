@@ -121,8 +121,19 @@ def test_one_off_with_a_limit_starts_early_once_it_is_resumed_from_a_pause_of_al
     assert calls == [1]
 
 
-def test_paused_one_off_in_code_keeps_its_time():
+def test_paused_one_off_in_code_starts_when_the_pause_ends():
     app = Launch()
+    with Simulation(app.scheduler, at=START) as simulation:
+        app.scheduler.pause("launch", until=START + 10 * MINUTE)
+        assert app.scheduler.run_now("launch") == "queued"
+        simulation.advance(minutes=9)
+        assert app.slots == []
+        simulation.advance(hours=2)
+    assert app.slots == [START + timedelta(milliseconds=1)]
+
+
+def test_paused_one_off_in_code_with_a_limit_keeps_its_time():
+    app = Launch(catch_up="1m")
     with Simulation(app.scheduler, at=START) as simulation:
         app.scheduler.pause("launch", until=START + 10 * MINUTE)
         assert app.scheduler.run_now("launch") == "paused"

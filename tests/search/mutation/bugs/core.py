@@ -118,7 +118,7 @@ edit(
 
 @bug(SeededCore("L15", has_restarts))
 def catch_up_runs_just_before_the_next_slot(patch):
-    patch.setattr("leaselib._core.planner.CATCH_UP_CUTOFF_MS", 0)
+    patch.setattr("leaselib._missing.settling.CATCH_UP_CUTOFF_MS", 0)
 
 
 @bug(SeededCore("L1"))

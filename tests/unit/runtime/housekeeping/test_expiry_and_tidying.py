@@ -121,13 +121,12 @@ def test_paused_job_is_hidden_only_after_its_pause_has_ended(records):
     assert listed(records) == ["kept"]
 
 
-@pytest.mark.parametrize("job", [None, "dropped"])
-def test_pause_and_resume_reach_a_hidden_job(records, job):
+def test_pause_and_resume_by_name_reach_a_hidden_job(records):
     records.register("dropped")
     deploy(records)
     records.scan()
-    assert "dropped" in records.store.pause(job)
-    assert "dropped" in records.store.resume(job)
+    assert "dropped" in records.store.pause("dropped")
+    assert "dropped" in records.store.resume("dropped")
 
 
 def test_holder_that_starts_during_the_scan_is_seen(records):
