@@ -9,12 +9,12 @@ handler enters itself, and turn off asgiref's check for deadlocks.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor  # noqa: TID251 - asyncio needs an executor.
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
+from importlib import import_module
 from typing import Any
 
 from leaselib._hosts.app_threads import expect_pools
@@ -57,9 +57,8 @@ class _ExecutorPerCall:
 @observer
 def own_thread_for_async_queries() -> Observation:
     """Run the block's async queries in a thread of their own, which starts with the first query."""
-    module = sys.modules.get("asgiref.sync")
-    if hasattr(module, "sync_to_async") and uses_django():  # Another thread may still be importing `asgiref.sync`.
-        _replace_shared_executor(module)
+    if uses_django():
+        _replace_shared_executor()
     call = _Call()
     _current_call.set(call)
     yield
@@ -71,13 +70,13 @@ def own_thread_for_async_queries() -> Observation:
 
 
 @best_effort("asgiref", "close the connections of async queries, so a tenant can pass to later jobs")
-def _replace_shared_executor(module: Any) -> None:
+def _replace_shared_executor() -> None:
     """Install `_ExecutorPerCall`.
 
     Without it, the async queries of all jobs share a connection. A job could then inherit the state that an earlier
     job has left there, such as the selected tenant of a multi-tenant application.
     """
-    bridge = module.SyncToAsync
+    bridge = import_module("asgiref.sync").SyncToAsync  # Under lazy imports, Django may not have loaded it yet.
     shared = bridge.single_thread_executor
     if isinstance(shared, _ExecutorPerCall):
         return

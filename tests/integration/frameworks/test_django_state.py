@@ -406,9 +406,10 @@ def test_unusual_backend_stays_usable_and_passes_on_no_tenant(tmp_path, case):
     assert json.dumps([["public", 0]] * 3) in output.splitlines()
 
 
-@pytest.mark.parametrize("max_age", [0, 600])
-def test_handlers_listeners_and_alerts_inherit_nothing_from_earlier_calls(tmp_path, max_age):
+@pytest.mark.parametrize(("max_age", "lazy_imports"), [(0, "normal"), (600, "normal"), (600, "all")])
+def test_handlers_listeners_and_alerts_inherit_nothing_from_earlier_calls(tmp_path, max_age, lazy_imports):
     project = Project(tmp_path)
+    project.environment["PYTHON_LAZY_IMPORTS"] = lazy_imports
     for name, text in {"program.py": PROGRAM, "backend/base.py": BACKEND, "cache.py": CACHE}.items():
         project.write(name, text)
     states = json.loads(project.run("program.py", str(max_age)))
