@@ -151,6 +151,8 @@ def test_values_of_a_failed_sql_statement_are_not_stored(rows, columns, form):
         ("[SQL: SELECT ?]\n[parameters: ('a]',)]\n(Background)", "[SQL: SELECT ?]\n[parameters: ***]\n(Background)"),
         ("[parameters: ('cut off", "[parameters: ***"),
         ("DETAIL:  Failing row contains (1, a (b).c\nd, null).\nNext", "DETAIL:  Failing row contains (***).\nNext"),
+        ("Key (lower(mail))=(a (b)) already exists.\nNext", "Key (lower(mail))=(***) already exists.\nNext"),
+        ('Key (code)=(a1) is not present in table "codes".', 'Key (code)=(***) is not present in table "codes".'),
         ("DETAIL:  Failing row contains (1, cut off", "DETAIL:  Failing row contains (***"),
     ],
 )
