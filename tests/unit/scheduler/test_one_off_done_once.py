@@ -258,3 +258,11 @@ def test_failed_one_off_that_gets_a_new_time_in_code_is_done_once(site):
     site.scheduler.add(site.remind, At(site.simulation.now + HOUR), name="mail", replace=True)
     site.simulation.advance(minutes=5)
     assert site.finish() == 1
+
+
+def test_success_from_when_the_job_recurred_does_not_count_for_an_earlier_time(site):
+    site.scheduler.add(site.remind, Every(hours=1), name="mail")
+    site.simulation.advance(minutes=90)
+    site.scheduler.add(site.remind, At(START - HOUR), name="mail", replace=True)
+    site.simulation.advance(minutes=1)
+    assert [site.scheduler.run_now("mail") for _ in range(2)] == ["won", "finished"]
