@@ -2,7 +2,7 @@
 
 A job stores a str or int enum as its plain value, for which `status is Status.PAID` would be false. The annotation
 says which enum the value belongs to, so no class name is ever read from the store. An enum also counts inside a union,
-`Annotated`, `Literal`, a `type` alias, and the annotation of a list, tuple or dict.
+`Annotated`, `Literal`, a `type` alias, `NewType`, a type variable's bound, and a list, tuple, dict or `TypedDict`.
 
 Annotations are evaluated as late as possible, because an enum may be defined below its handler.
 """
@@ -12,13 +12,27 @@ from __future__ import annotations
 import builtins
 import inspect
 import re
-from annotationlib import ForwardRef
+from annotationlib import Format, ForwardRef, get_annotations
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property, partial
 from types import NoneType
-from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NewType,
+    NotRequired,
+    ReadOnly,
+    Required,
+    TypeAliasType,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    is_typeddict,
+)
 
 from leaselib._config.callables import describe
 from leaselib._config.signatures import signature_of
@@ -27,6 +41,7 @@ from leaselib.errors import ConfigurationError
 _Convert = Callable[[Any], Any]
 """Returns a value with members in place of their values, or raises `_MismatchError`. It checks no other types."""
 
+_MAX_DEPTH = 20
 _NAME = re.compile(r"[^\W\d]\w*")
 
 
@@ -111,32 +126,46 @@ class _AnnotationReader:
         self._scopes = scopes
         self._imports = imports
         self._skipped_import = False
-        self._aliases: dict[TypeAliasType, _Convert] = {}
+        self._aliases: dict[str, _Convert] = {}
         self.is_complete = True
 
     def converter(self, hint: Any, enclosing: tuple[object, ...] = ()) -> _Convert | None:
         """Return None if the annotation has no enum. `enclosing` ends the expansion of a recursive alias."""
         if isinstance(hint, ForwardRef):
             hint = hint.__forward_arg__
-        if isinstance(hint, str | TypeAliasType):
-            if hint in enclosing:
-                return self._unknown(str(hint)) if isinstance(hint, str) else self._aliases.get(hint)
-            try:
-                value = self._evaluate(hint) if isinstance(hint, str) else hint.__value__
-            except Exception:  # noqa: BLE001  An annotation is the application's code, and need not be a type.
-                return self._unknown(str(hint))
-            convert = self.converter(value, (*enclosing, hint))
-            if convert is not None and isinstance(hint, TypeAliasType) and hint not in self._aliases:
-                # The alias has an enum. Build its converter again, so that it calls itself where the alias recurs.
-                self._aliases[hint] = lambda item: _apply(convert, item)
-                convert = self.converter(value, (*enclosing, hint))
-            return convert
+        if isinstance(hint, str):
+            return self._unknown(hint) if hint in enclosing else self._expand(hint, (*enclosing, hint))
         if issubclass(type(hint), type) and issubclass(hint, Enum):
             return partial(_member, hint) if hint.__members__ else None  # A base class has no members.
+        if isinstance(get_origin(hint) or hint, TypeAliasType) or is_typeddict(hint):
+            if hint in enclosing or len(enclosing) > _MAX_DEPTH:  # A generic alias can expand without end.
+                return self._aliases.get(str(hint))
+            convert = self._expand(hint, (*enclosing, hint))
+            if convert is not None and str(hint) not in self._aliases:
+                # The alias has an enum. Build its converter again, so that it calls itself where the alias recurs.
+                self._aliases[str(hint)] = lambda item: _apply(convert, item)
+                convert = self._expand(hint, (*enclosing, hint))
+            return convert
+        if get_origin(hint) in (Annotated, Required, NotRequired, ReadOnly):
+            return self.converter(get_args(hint)[0], enclosing)
+        if isinstance(hint, NewType | TypeVar):
+            return self._expand(hint, enclosing)
+        return self._generic_converter(get_origin(hint), get_args(hint), enclosing)
 
-        origin, arguments = get_origin(hint), get_args(hint)
-        if origin is Annotated:
-            return self.converter(arguments[0], enclosing)
+    def _expand(self, hint: Any, enclosing: tuple[object, ...]) -> _Convert | None:
+        """Return the converter of what a text or a name stands for."""
+        try:
+            meaning = self._evaluate(hint) if isinstance(hint, str) else _meaning_of(hint)
+        except Exception:  # noqa: BLE001  An annotation is the application's code, and need not be a type.
+            return self._unknown(str(hint))
+        if not is_typeddict(hint):
+            return self.converter(meaning, enclosing)
+        by_key = {key: self.converter(field, enclosing) for key, field in meaning.items()}
+        return partial(_convert_fields, by_key) if any(by_key.values()) else None
+
+    def _generic_converter(
+        self, origin: Any, arguments: tuple[Any, ...], enclosing: tuple[object, ...]
+    ) -> _Convert | None:
         if origin is Literal:
             arguments = tuple(dict.fromkeys(map(type, arguments)))
         converters = [self.converter(argument, enclosing) for argument in arguments]
@@ -172,6 +201,20 @@ class _AnnotationReader:
     def _unknown(self, text: str) -> _Convert:
         self.is_complete = False
         return partial(_refuse_member, frozenset(() if self._skipped_import else _NAME.findall(text)))
+
+
+def _meaning_of(hint: Any) -> Any:
+    """Return the annotation for which an alias, `NewType` or type variable stands, or a `TypedDict`'s annotations."""
+    if is_typeddict(hint):
+        return get_annotations(hint, format=Format.FORWARDREF)
+    if isinstance(hint, NewType):
+        return hint.__supertype__
+    if isinstance(hint, TypeVar):
+        return hint.__bound__
+    if (alias := get_origin(hint)) is None:
+        return hint.__value__
+    by_variable = dict(zip(alias.__type_params__, get_args(hint), strict=False))
+    return alias.__value__[tuple(by_variable.get(each, each) for each in alias.__value__.__parameters__)]
 
 
 def _variables_of(func: Callable[..., Any]) -> list[Mapping[str, Any]]:
@@ -223,7 +266,10 @@ def _union_converter(alternatives: tuple[Any, ...], converters: list[_Convert | 
             except _MismatchError as error:
                 mismatch = mismatch or error
                 continue
-            if converted is not value:
+            # True and 1.0 equal the value 1 of a member, but `Level | bool` must leave them as they are.
+            is_number = type(value) in (bool, float) and isinstance(converted, Enum)
+            is_lookalike = allows_plain and is_number and type(converted.value) is not type(value)
+            if converted is not value and not is_lookalike:
                 return converted
             fits = True
         if fits or mismatch is None:
@@ -250,7 +296,23 @@ def _convert_tuple(converters: list[_Convert | None], value: Any) -> Any:
 def _convert_dict(convert_key: _Convert | None, convert_item: _Convert | None, value: Any) -> Any:
     if not isinstance(value, Mapping):
         return value
-    return {_apply(convert_key, key): _apply(convert_item, item) for key, item in value.items()}
+    return {_convert_key(convert_key, key): _apply(convert_item, item) for key, item in value.items()}
+
+
+def _convert_key(convert: _Convert | None, key: Any) -> Any:
+    """A stored dict's keys are strings, so that of an int enum is its number as text."""
+    try:
+        return _apply(convert, key)
+    except _MismatchError:
+        if not isinstance(key, str) or not re.fullmatch(r"-?[0-9]{1,100}", key):
+            raise
+        return _apply(convert, int(key))
+
+
+def _convert_fields(converters: Mapping[str, _Convert | None], value: Any) -> Any:
+    if not isinstance(value, Mapping):
+        return value
+    return {key: item if item is None else _apply(converters.get(key), item) for key, item in value.items()}
 
 
 def _apply(convert: _Convert | None, value: Any) -> Any:

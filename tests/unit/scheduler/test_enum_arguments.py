@@ -4,7 +4,7 @@ import enum
 import functools
 import sys
 from collections.abc import Mapping, Sequence  # noqa: F401  The annotations as text use these.
-from typing import TYPE_CHECKING, Annotated, Literal, Optional  # noqa: F401
+from typing import TYPE_CHECKING, Annotated, Literal, NewType, NotRequired, Optional, TypedDict, TypeVar  # noqa: F401
 
 import pytest
 
@@ -31,7 +31,18 @@ class Unset(enum.Enum):
 
 type Alias = Status | None
 type Tree = Status | list[Tree]
+type Maybe[T] = T | None
+type Nested[T] = T | list[Nested[T]]
+Renamed = NewType("Renamed", Status)
+Bounded = TypeVar("Bounded", bound=Status)
 PAID = Status.PAID
+
+
+class Order(TypedDict):
+    status: NotRequired[Status]
+    parts: list[Order]
+
+
 seen = []
 
 
@@ -68,6 +79,14 @@ def annotated_with(hint):
         ("Status | Access", Access.READ, Access.READ),
         ("Status | str", "other", "other"),
         ("int | Unset", 1, 1),
+        ("Access | bool", True, True),
+        ("Access | float", 1.0, 1.0),
+        ("Maybe[Status]", PAID, PAID),
+        ("Nested[Status]", [PAID], [PAID]),
+        ("Renamed", PAID, PAID),
+        ("Bounded", PAID, PAID),
+        ("Order", {"status": PAID, "parts": [{"status": PAID}]}, {"status": PAID, "parts": [{"status": PAID}]}),
+        ("dict[Access, int]", {"1": 2}, {Access.READ: 2}),
         ("Customer | Status", PAID, PAID),
         ("Customer | None", 7, 7),
         ("Annotated[Status, 'text']", PAID, PAID),
