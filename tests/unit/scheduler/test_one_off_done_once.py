@@ -63,6 +63,16 @@ def test_save_after_an_early_start_changes_nothing(site, hours, when, caplog):
     assert (site.finish(), caplog.text) == (1, "")
 
 
+def test_name_of_a_deleted_job_that_was_started_early_serves_another_one(site):
+    site.create("stored")
+    site.scheduler.run_now("mail")
+    site.simulation.advance(hours=1)
+    site.scheduler.delete_job("mail")
+    site.save(text="for the next customer")
+    site.finish()
+    assert [(when >= PLANNED, text) for when, text in site.sent] == [(False, "hello"), (True, "for the next customer")]
+
+
 @pytest.mark.parametrize(
     "step",
     [

@@ -259,6 +259,16 @@ def test_finished_one_offs_are_deleted_after_their_retention(records, monkeypatc
     assert listed(records) == list("abc")
 
 
+def test_retention_of_a_one_off_that_was_started_early_counts_from_its_original_time(records):
+    now_ms = records.wall_ms()
+    records.put("early", At(START + HOUR))
+    records.update("early", due=None, retention=60_000, expires=now_ms + 60_000, early=[now_ms + 600_000, now_ms])
+    for minute, expected in [(2, ["early"]), (10, ["early"]), (12, [])]:
+        records.set_time(0, minute)
+        records.scan()
+        assert listed(records) == expected
+
+
 def test_only_run_requests_well_past_their_deadline_are_deleted(records):
     records.register("job")
     records.update("job", **{"request:old": [records.wall_ms(), None, None]})
