@@ -17,6 +17,7 @@ from leaselib._job_rules.handler_pauses import PausesByHandler
 from leaselib._job_rules.pause_plans import plan_bulk_pause
 from leaselib._job_rules.registry import StoredDefinition, definition_of_run, schedule_in_code, stored_definition_of
 from leaselib._job_rules.slots import schedule_of
+from leaselib._leases.metadata import run_requests_of
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.requests import ListRuns
 from leaselib._leases.rules import is_original_success
@@ -113,12 +114,13 @@ def _with_delayed_slots(state: JobState, now_ms: int) -> JobState:
 
 
 def _with_hold(state: JobState, pauses: PausesByHandler, now_ms: int) -> JobState:
-    """Give a stored job that was created during a pause of all jobs that pause.
+    """Add a pause of all jobs to a stored job that only the hold stops: a new one, or a finished one with a rerun.
 
     The hold itself is not exported, because it would also stop the jobs that the other store has of its own.
     """
     facts = state.facts
-    if facts.handler is None or facts.due_ms is None:
+    has_work = facts.due_ms is not None or bool(run_requests_of(state.metadata))
+    if facts.handler is None or not has_work:
         return state
     hold = pauses.stopping_hold(facts.handler, state.job, now_ms)
     change = None if hold is None else plan_bulk_pause(facts, hold)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from leaselib._leases.metadata import FAILED, MAX_MISSING_RANGES, MissingRange, format_skip_count
 from leaselib._leases.records import JobState
@@ -58,13 +58,19 @@ def describe_dropped(dropped: Sequence[MissingRange]) -> str:
     )
 
 
-def describe_losses_of_pause(slot_count: int, job_count: int) -> str:
+def describe_losses_of_pause(counts_by_job: Mapping[str, int]) -> str:
     """Say how many slots a pause of all jobs has lost, and how to rerun or dismiss them."""
+    slot_count = sum(counts_by_job.values())
     slots = "1 slot" if slot_count == 1 else f"{format_skip_count(slot_count)} slots"
-    jobs = "1 job" if job_count == 1 else f"{job_count:,} jobs"
+    if len(counts_by_job) == 1:
+        (job,) = counts_by_job
+        jobs, rerun, dismiss = f"job {job!r}", suggest_command("rerun --missing", job), suggest_command("dismiss", job)
+    else:
+        jobs = f"{len(counts_by_job):,} jobs"
+        rerun, dismiss = suggest_command("rerun --missing"), suggest_command("dismiss --all")
     return (
-        f"The pause has left {slots} of {jobs} without a run. {suggest_command('status --lost')} lists all lost slots. "
-        f"Rerun them with {suggest_command('rerun --missing')}, or dismiss them with {suggest_command('dismiss')}."
+        f"The pause has left {slots} of {jobs} without a run. Rerun them with {rerun}, or dismiss them with {dismiss}. "
+        f"Both commands also apply to slots that were lost earlier, so check {suggest_command('status --lost')} first."
     )
 
 

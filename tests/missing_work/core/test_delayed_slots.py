@@ -1,12 +1,15 @@
 """A pause of all jobs is a downtime that sends no alert, and a one-off waits for any pause."""
 
 import json
+import re
+import shlex
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from leaselib import At, Cron, Every, Schedule, Scheduler
-from leaselib._leases.requests import FindJobs, GetJobStates, UpdateJobMetadata
+from leaselib._leases.metadata import run_requests_of
+from leaselib._leases.requests import ClaimRequest, FindJobs, GetJobStates, UpdateJobMetadata
 from leaselib._util.clock import from_ms, to_ms
 from leaselib._wording.missing_work import LOST_IN_PAUSE
 from leaselib.cli import main
@@ -108,7 +111,7 @@ def test_job_that_is_created_in_the_pause_catches_up_too(site, kind, is_timed, c
     site.scheduler.resume()
     site.at(3, 30)
     assert (site.calls, site.lost(), site.alerts) == ([3], [1, 2], [])
-    assert ("has left 2 slots of 1 job without a run" in caplog.text) != is_timed
+    assert ("has left 2 slots of job 'job' without a run" in caplog.text) != is_timed
 
 
 @every_kind
@@ -340,20 +343,61 @@ def test_pause_and_resume_read_no_finished_job(site, monkeypatch):
     assert (store.pause(), store.resume(), names) == (["job"], ["job"], {"job"})
 
 
-def test_resume_command_counts_the_slots_and_says_what_to_do(tmp_path, capsys):
+@pytest.mark.parametrize("jobs", [["digest"], ["digest", "report"]])
+def test_resume_command_counts_the_slots_and_prints_commands_that_work(tmp_path, capsys, jobs):
     url = f"sqlite:///{tmp_path}/jobs.db"
     scheduler = Scheduler(url)
-    scheduler.put_job("digest", "mail", Every(hours=1))
-    due_ms = state_of(scheduler.store, "digest").facts.due_ms - 4 * 3_600_000
+    for job in jobs:
+        scheduler.put_job(job, "mail", Every(hours=1))
     scheduler.store.pause()
-    since_ms = scheduler.store.job_states(["digest"], 0)["digest"].facts.pause.since_ms
-    changes = {"due": due_ms, "since": due_ms - 1, "delayed_from": [since_ms, due_ms]}
-    scheduler.store.send_request(UpdateJobMetadata.of("digest", changes))
-    scheduler.store.close()
+    for job in jobs:
+        facts = state_of(scheduler.store, job).facts
+        due_ms = facts.due_ms - 4 * 3_600_000
+        changes = {"due": due_ms, "since": due_ms - 1, "delayed_from": [facts.pause.since_ms, due_ms]}
+        scheduler.store.send_request(UpdateJobMetadata.of(job, changes))
     assert main(["resume", url, "--json"]) == 0
     out, err = capsys.readouterr()
     count = json.loads(out)["lost_slots"]
-    assert count in (3, 4)  # No instance reports the handler's catch_up, so the latest slot normally stays due.
+    # No instance reports the handler's catch_up, so the latest slot normally stays due.
+    assert 3 * len(jobs) <= count <= 4 * len(jobs)
     err = " ".join(err.split())
-    assert f"has left {count} slots of 1 job" in err
-    assert ("leaselib rerun" in err, "--missing" in err, "leaselib dismiss" in err) == (True, True, True)
+    assert f"has left {count} slots of" in err
+    rerun, dismiss, status = (shlex.split(command)[1:] for command in re.findall("`(.*?)`", err))
+    assert (main([*rerun, "--dry-run"]), main(status), main([*dismiss, "--yes"])) == (0, 0, 0)
+    assert [scheduler.view(job).lost for job in jobs] == [()] * len(jobs)
+    scheduler.store.close()
+
+
+@either_end
+@pytest.mark.parametrize("name", [None, "job"], ids=["all jobs", "own"])
+def test_pause_does_not_revive_a_one_off_in_code_that_was_deployed_too_late(site, monkeypatch, is_timed, name):
+    site.at(3)
+    site.add("code", At(START + HOUR))
+    store, claims = site.simulation.store, []
+    execute = store.execute
+
+    def record(requests, timeout):
+        claims.extend(request for request in requests if isinstance(request, ClaimRequest))
+        assert len(claims) < 10, "The instance claims the slot in a loop."
+        return execute(requests, timeout)
+
+    monkeypatch.setattr(store, "execute", record)
+    site.pause((3, 10), (4, 0), name, is_timed=is_timed)
+    site.at(5)
+    assert (site.calls, claims) == ([], [])
+
+
+def test_rerun_of_a_finished_job_stays_paused_in_another_store(tmp_path):
+    old, new = (Scheduler(f"sqlite:///{tmp_path}/{name}.db") for name in ("old", "new"))
+    old.put_job("job", "mail", At(START))
+    slot_ms = to_ms(START - 100_000 * HOUR)
+    old.store.send_request(UpdateJobMetadata.of("job", {"due": None, "lost": [[slot_ms, slot_ms, "missed", 1]]}))
+    old.store.pause()
+    assert main(["rerun", f"sqlite:///{tmp_path}/old.db", "--missing", "--yes"]) == 0
+    assert main(["export", f"sqlite:///{tmp_path}/old.db", "--output", f"{tmp_path}/export"]) == 0
+    assert main(["import", f"sqlite:///{tmp_path}/new.db", f"{tmp_path}/export"]) == 0
+    state = state_of(new.store, "job")
+    assert run_requests_of(state.metadata)
+    assert state.facts.last_bulk_pause is not None
+    old.store.close()
+    new.store.close()
