@@ -52,7 +52,7 @@ class Event:
             - `skip`: `overlap`, `late`, `missed`, `busy`, `superseded`, `repeated` or `paused`.
             - `lost`: `refused`, `unreachable`, `timeout` or `cancelled`.
             - `interrupted`: `max_attempts`, `superseded`, `stopping` or `unreachable`.
-            - `failed`: `cancelled` if the run was cancelled.
+            - `failed`: `cancelled` if the run was cancelled, or `discarded` if its exception matches `discard_on`.
             - `store_error`: the kind of error.
         error: The handler's or the store's error message. For `success`, an exception raised after `ctx.finish()`
             was committed. For `skip`, `overdue` and `blocked`, an explanation if one is known.

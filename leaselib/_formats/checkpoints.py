@@ -69,6 +69,7 @@ class RunPayload(NamedTuple):
     logs: tuple[LogEntry, ...] = ()
     result_error: str | None = None
     error_class: str | None = None
+    discarded: bool = False
 
 
 def encode_checkpoint(value: Any) -> str:
@@ -167,6 +168,7 @@ def encode_payload(
     logs: Sequence[LogLine] = (),
     result_error: str | None = None,
     error_class: str | None = None,
+    discarded: bool = False,
 ) -> str | None:
     """Return the payload to store with a finished run, or None if there is nothing to store.
 
@@ -177,10 +179,21 @@ def encode_payload(
         logs: The handler's last log records.
         result_error: Why the handler's return value cannot be stored.
         error_class: The dotted path of the class of the exception that `traceback` or `result_error` describes.
+        discarded: Whether the run has failed with an exception that matches its handler's `discard_on`. Such a run
+            always has a traceback.
     """
-    if progress is None and result is None and traceback is None and not logs and result_error is None:
+    if (
+        progress is None
+        and result is None
+        and traceback is None
+        and not logs
+        and result_error is None
+        and not discarded
+    ):
         return None
     members = [f'"{_PAYLOAD_MARKER}":1']
+    if discarded:
+        members.append('"discarded":true')
     if progress is not None:
         members.append(f'"progress":{json.dumps(progress)}')
     if result is not None and (result.startswith(_TYPED_PREFIX) or len(result.encode()) > _MAX_RESULT_BYTES_OF_2_1):
@@ -225,6 +238,7 @@ def decode_payload(text: str) -> RunPayload:
             logs=decode_log(value.get("logs")),
             result_error=result_error if isinstance(result_error, str) else None,
             error_class=error_class if isinstance(error_class, str) else None,
+            discarded=value.get("discarded") is True,
         )
     return RunPayload(checkpoint=value)
 

@@ -126,7 +126,7 @@ class EventMetrics(Collector):
             self._count_ending(event, label)
 
     def _count_ending(self, event: Event, label: str) -> None:
-        self._child(self._runs, label, event.name).inc()
+        self._child(self._runs, label, "discarded" if event.reason == "discarded" else event.name).inc()
         if event.duration is not None:
             self._child(self._duration, label).observe(event.duration)
         if event.reason == "max_attempts":

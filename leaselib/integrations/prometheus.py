@@ -26,7 +26,8 @@ def observe(scheduler: Scheduler, registry: CollectorRegistry = REGISTRY, *, rea
     `StoreCollector` lists the metrics of the store. Each instance also counts its own activity, with the labels in
     parentheses. The `reason` labels are those of `Event`.
 
-    - `leaselib_runs_total` (`job_name`, `status`): Runs that ended as `success`, `failed` or `interrupted`.
+    - `leaselib_runs_total` (`job_name`, `status`): Runs that ended as `success`, `failed`, `interrupted` or, because
+      of `discard_on`, `discarded`.
     - `leaselib_run_duration_seconds` (`job_name`): Histogram of handler durations.
     - `leaselib_run_start_delay_seconds` (`job_name`): Histogram of the time from slot to start, excluding takeovers,
       hand-overs and manual runs.

@@ -31,7 +31,8 @@ def scope(ctx: RunContext) -> Observation:
     """Give an attempt its own Sentry scope, and report the exception that ends it.
 
     Tags, breadcrumbs and other data that the handler sets do not reach later jobs. Events are tagged with the job, and
-    their transaction is the job's name or a stored job's handler. `Aborted` is not reported.
+    their transaction is the job's name or a stored job's handler. `Aborted` is not reported, and neither is an
+    exception that matches the handler's `discard_on`.
 
     Args:
         ctx: The attempt's context, which the scheduler supplies.
@@ -44,7 +45,7 @@ def scope(ctx: RunContext) -> Observation:
             "leaselib", {"slot": ctx.slot.isoformat(), "attempt": ctx.attempt, "reason": ctx.reason, "runner": runner}
         )
         error = yield
-        if error is not None and not isinstance(error, Aborted):
+        if error is not None and not isinstance(error, Aborted) and not ctx._handle.is_expected(error):
             attempt_scope.add_event_processor(_escape_exceptions)
             sentry_sdk.capture_exception(error)
             vars(error)[_CAPTURED] = True

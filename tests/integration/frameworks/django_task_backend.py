@@ -290,6 +290,16 @@ def test_options_apply_by_backend_and_by_task(simulation):
         assert after(simulation, succeed_at_third_attempt.enqueue()).attempts == 2
 
 
+def test_discarded_task_fails_without_an_error_in_the_log(simulation, caplog):
+    options = {"retry_on": OSError, "DISCARD_ON": ConnectionError}
+    with override_settings(TASKS={"default": {"BACKEND": BACKEND, "OPTIONS": options}}):
+        result = after(simulation, fail.enqueue("temporary"))
+        assert (result.status, result.attempts, result.errors[0].exception_class) == ("FAILED", 1, ConnectionError)
+        assert "ERROR" not in [record.levelname for record in caplog.records]
+        after(simulation, fail.enqueue("plain"))
+        assert ("django.tasks", "ERROR") in [(record.name, record.levelname) for record in caplog.records]
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [({"max_runtme": 5}, "max_runtime"), ({"replace": True}, "replace"), ([], "a list"), ({"a.b": 5}, "'a.b'")],

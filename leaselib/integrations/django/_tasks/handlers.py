@@ -6,8 +6,10 @@ store has accepted the outcome.
 
 from __future__ import annotations
 
+import logging
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cache
@@ -34,6 +36,8 @@ from leaselib.integrations.django._tasks.options import BackendOptions
 from leaselib.integrations.django._tasks.results import Call
 
 _MAX_LISTED_RUNS = 1_000
+_django_log = logging.getLogger("django.tasks")
+_is_reporting_discard = ContextVar("is_reporting_discard", default=False)
 
 
 @dataclass(slots=True)
@@ -191,6 +195,15 @@ def _earlier_runs(ctx: RunContext) -> list[RunRecord]:
 def _listen() -> None:
     for event in ("success", "failed", "interrupted", "lost"):
         scheduler.on(event, _on_end_of_attempt)
+    _django_log.addFilter(_lower_level_of_discard)
+
+
+def _lower_level_of_discard(record: logging.LogRecord) -> bool:
+    """Log a discarded task at INFO. Django logs each failed task as an error, which it mails to the admins."""
+    if not _is_reporting_discard.get() or record.levelno != logging.ERROR:
+        return True
+    record.levelno, record.levelname = logging.INFO, "INFO"
+    return _django_log.isEnabledFor(logging.INFO)
 
 
 def _on_end_of_attempt(event: Event) -> None:
@@ -206,7 +219,8 @@ def _on_end_of_attempt(event: Event) -> None:
     result, last_run = handler.read(str(event.job)) or (None, None)
     # If this listener is slow, a later try may have ended meanwhile. The event of that try sends the signal.
     if result is not None and result.is_finished and last_run is not None and last_run.to_run().slot == event.slot:
-        _send_finished(result, None if attempt is None else attempt.error)
+        with _is_reporting_discard.set(event.reason == "discarded"):
+            _send_finished(result, None if attempt is None else attempt.error)
 
 
 def _send_finished(result: TaskResult, error: BaseException | None) -> None:

@@ -1,0 +1,119 @@
+"""A run whose exception matches `discard_on` fails, but leaves nothing for an operator to do."""
+
+import logging
+
+import pytest
+
+from leaselib import ConfigurationError, Every, Scheduler
+from leaselib._core.jobs.repair_recorder import RepairRecorder
+from leaselib._leases.requests import FindJobs
+from leaselib.testing import Simulation
+from tests.support.waiting import until
+
+
+class InvalidError(OSError):
+    pass
+
+
+INVALID, OUTAGE, BUG = InvalidError("no manifest"), OSError("down"), KeyError("bug")
+
+
+class Site:
+    """A handler that raises the given errors in turn, and then succeeds."""
+
+    def __init__(self, *errors, store="memory://", **options):
+        self.scheduler, self.errors, self.calls, self.alerts = Scheduler(store), list(errors), 0, []
+        self.scheduler.on_problem(lambda subject, text: self.alerts.append(subject))
+        self.scheduler.handler("check", **{"retry_on": OSError, "discard_on": InvalidError} | options)(self.check)
+
+    def check(self, ctx):
+        self.calls += 1
+        if self.errors and (error := self.errors.pop(0)):
+            raise error
+
+    def indexed_as_failed(self):
+        return bool(self.scheduler.store.send_request(FindJobs("failed")).jobs)
+
+    def summary(self, job):
+        view = self.scheduler.view(job)
+        return view.state, view.failed, view.needs_rerun, view.last_error
+
+
+DISCARDED = ("failed", False, False, "InvalidError: no manifest")
+
+
+@pytest.mark.parametrize("discard_on", [InvalidError, (KeyError, InvalidError), lambda error: error is INVALID])
+@pytest.mark.parametrize("earlier", [[], [OUTAGE, OUTAGE]])
+def test_one_off_fails_quietly_and_can_be_rerun_by_name(discard_on, earlier, caplog):
+    site = Site(*earlier, INVALID, discard_on=discard_on)
+    with Simulation(site.scheduler) as simulation:  # It would raise any other error.
+        job = site.scheduler.enqueue("check")
+        simulation.advance(hours=1)
+        assert (site.summary(job), site.calls, site.alerts) == (DISCARDED, len(earlier) + 1, [])
+        assert not site.indexed_as_failed()
+        assert all(record.levelno < logging.ERROR for record in caplog.records)
+        site.scheduler.rerun(job)
+        simulation.advance(minutes=1)
+        assert site.summary(job) == ("success", False, False, None)
+
+
+@pytest.mark.parametrize("earlier", [[], [OUTAGE]])
+def test_nothing_needs_a_repair_if_the_instance_dies_before_it_updates_the_record(earlier, monkeypatch):
+    monkeypatch.setattr(RepairRecorder, "after_discard", lambda *_: None)
+    monkeypatch.setattr(RepairRecorder, "on_failures", lambda *_: None)
+    site = Site(*earlier, INVALID)
+    with Simulation(site.scheduler) as simulation:
+        job = site.scheduler.enqueue("check")
+        simulation.advance(hours=1)
+        assert site.summary(job) == DISCARDED
+
+
+def test_rerun_decides_whether_the_work_is_missing():
+    site = Site(BUG, INVALID, BUG)
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        job = site.scheduler.enqueue("check")
+        simulation.advance(minutes=1)
+        for expected in (DISCARDED, ("failed", True, True, "KeyError: 'bug'")):
+            site.scheduler.rerun(job)
+            simulation.advance(minutes=1)
+            assert site.summary(job) == expected
+
+
+@pytest.mark.parametrize("covers_missed", [False, True])
+@pytest.mark.parametrize("earlier", [[], [BUG], [BUG, None]])
+def test_recurring_job_keeps_its_other_failures(earlier, covers_missed):
+    site = Site(*earlier, INVALID, covers_missed=covers_missed)
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        site.scheduler.put_job("job", "check", Every(minutes=10))
+        while site.errors:
+            simulation.advance(minutes=1)
+        view = site.scheduler.view("job")
+        assert view.failed == site.indexed_as_failed() == (earlier == [BUG])
+        assert view.last_error == ("KeyError: 'bug'" if view.failed else DISCARDED[-1])
+        assert view.needs_rerun == (view.failed if covers_missed else bool(earlier))
+        assert view.last.slot not in view.failed_slots
+
+
+def test_function_that_raises_discards_nothing(caplog):
+    site = Site(BUG, discard_on=lambda error: error.no_such_attribute)
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        job = site.scheduler.enqueue("check")
+        simulation.advance(minutes=1)
+        assert site.summary(job) == ("failed", True, True, "KeyError: 'bug'")
+    assert site.alerts
+    assert caplog.text.count("its `discard_on` has raised") == 1
+
+
+@pytest.mark.parametrize("value", ["OSError", (), OSError(), KeyboardInterrupt])
+def test_invalid_value_is_refused(value):
+    with pytest.raises(ConfigurationError, match="discard_on must be a subclass of Exception"):
+        Site(discard_on=value)
+
+
+def test_store_has_no_failed_job_after_a_stop(store):
+    site = Site(OUTAGE, INVALID, store=store, retry_delay=0.01)
+    job = site.scheduler.enqueue("check")
+    with site.scheduler:
+        until(lambda: site.summary(job) == DISCARDED, "the discard")
+    assert not site.indexed_as_failed()
+    assert not site.alerts
