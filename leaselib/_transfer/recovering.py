@@ -18,16 +18,17 @@ from leaselib._job_rules.handler_pauses import LastRestore
 from leaselib._job_rules.pause_plans import plan_bulk_pause, plan_own_pause
 from leaselib._job_rules.registry import StoredDefinition
 from leaselib._leases.metadata import Doubt, SavedCheckpoint, removal
-from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
-from leaselib._leases.requests import Cancel, FindJobs, PutEntry, Release, Request
+from leaselib._leases.records import IMPORT_RUNNER, JobState
+from leaselib._leases.requests import FindJobs, PutEntry, Request
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._missing import doubt
 from leaselib._operations.action import ALL_JOBS
 from leaselib._operations.results import JobErrors
 from leaselib._operations.reviews import read_review
+from leaselib._operations.rewinds import end_requests, is_same_call, plan_saving_checkpoint
 from leaselib._operations.selection import Selection, hidden_jobs
 from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore, read_handler_pauses, walk_index
-from leaselib._operations.stored_jobs.put_planning import current_definition, new_version
+from leaselib._operations.stored_jobs.put_planning import new_version
 from leaselib._operations.updates import Change, Result, update_jobs
 from leaselib._transfer import merging
 from leaselib._transfer.exporting import STILL_RUNNING
@@ -71,6 +72,15 @@ def is_outdated(state: JobState, job: JobItem, export: CheckedExport) -> bool:
         if is_missing or slot_ms >= (facts.due_ms or 0):
             return True
     return False
+
+
+def undone_success_ms(state: JobState, job: JobItem) -> int | None:
+    """Return the slot of an export's latest success if a rewound store lacks it, as it then lacks the run's rows."""
+    slot_ms = max((run.slot_ms for run in job.runs if run.status == "success"), default=None)
+    if slot_ms is None:
+        return None
+    was_unfinished = any(run.slot_ms == slot_ms for run in state.unfinished)
+    return slot_ms if state.newest is None or state.newest.slot_ms < slot_ms or was_unfinished else None
 
 
 def is_replaced(state: JobState, export: CheckedExport, *, is_rewound: bool) -> bool:
@@ -145,7 +155,7 @@ class Restorer(Importer):
         items = () if self._export is None else self._export.read_items()
         exported = {item.name: item for item in items if isinstance(item, JobItem) and item.name in running}
         for names in batched(sorted(running), JOBS_PER_QUERY):
-            outcomes = update_jobs(self._store, dict.fromkeys(names, _plan_saving_checkpoint))
+            outcomes = update_jobs(self._store, dict.fromkeys(names, plan_saving_checkpoint))
             _add_errors(errors, outcomes)
             requests: list[Request[object]] = []
             for name, state in self._store.job_states(names, 0).items():
@@ -156,8 +166,7 @@ class Restorer(Importer):
                         self.abandoned[name] = registry.definition_of_run(run)
                     if name in exported:
                         requests += completion_requests(exported[name], run)
-                    requests.append(Cancel(name, run.slot_ms, run.cancel_request or doubt.RUN_ERROR))
-                    requests.append(Release(name, run.slot_ms, run.token, None))  # This ends a lease that looks live.
+                    requests += end_requests(run)
             self._store.send_all(requests)
 
     def _hold_own_jobs(self, errors: JobErrors, progress: Callable[[str], None]) -> None:
@@ -293,27 +302,6 @@ def _add_errors(errors: JobErrors, outcomes: dict[str, Result]) -> None:
             errors.add(name, outcome)
 
 
-def _plan_saving_checkpoint(state: JobState, now_ms: int) -> Change | None:
-    """Copy the newest checkpoint to the job's record, because the end of its run discards it."""
-    for run in reversed(state.unfinished):
-        if run.resume_checkpoint is not None and _may_continue(run, state):
-            found = doubt.of_job(state) or Doubt(max(now_ms, state.facts.since_ms or 0))
-            found = found._replace(checkpoint=SavedCheckpoint(run.original_ms, run.resume_checkpoint))
-            return Change({"doubt": found.encode()}, state.facts.expected("version", "doubt"))
-    return None
-
-
-def _may_continue(run: RunRecord, state: JobState) -> bool:
-    if doubt.is_deleted(state) or run.cancel_request not in (None, doubt.RUN_ERROR):
-        return False
-    return _is_same_call(registry.definition_of_run(run), current_definition(state))
-
-
-def _is_same_call(of_run: StoredDefinition | None, current: StoredDefinition | None) -> bool:
-    """Return whether a run's checkpoint fits its job. A released run gets the job's current arguments."""
-    return of_run is None or current is None or (of_run.handler, of_run.kwargs) == (current.handler, current.kwargs)
-
-
 def _with_ended_runs(job: JobItem) -> JobItem:
     """End the unfinished runs of an exported job, so that no instance takes them over. Keep the newest checkpoint."""
     runs, found = [], job.doubt
@@ -322,7 +310,7 @@ def _with_ended_runs(job: JobItem) -> JobItem:
             runs.append(run)
             continue
         runs.append(RunItem(run.slot_ms, "failed", doubt.RUN_ERROR, run.rerun_of_ms, is_extra=run.is_extra))
-        if run.checkpoint is not None and _is_same_call(run.definition, job.stored and job.stored.definition):
+        if run.checkpoint is not None and is_same_call(run.definition, job.stored and job.stored.definition):
             checkpoint = SavedCheckpoint(run.rerun_of_ms or run.slot_ms, run.checkpoint)
             found = (found or Doubt(run.slot_ms))._replace(checkpoint=checkpoint)
     return job._replace(runs=tuple(runs), failed=job.failed or tuple(runs) != job.runs, doubt=found)

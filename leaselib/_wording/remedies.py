@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from leaselib._job_rules.handler_pauses import LastRestore
+from leaselib._job_rules.marks import Rewind
 from leaselib._util.suggestions import commands_reach_store, suggest_command
 
 BACKLOG = (
@@ -59,6 +60,21 @@ def advise_on_unread_jobs() -> str:
 
 def advise_review() -> str:
     return f"None of that work runs until you release or drop it with {suggest_command('review')}."
+
+
+def describe_rewind(rewind: Rewind, held_count: int, problem: str | None) -> str:
+    """Say that the store has gone back in time, and what this instance has done about that."""
+    text = "The store has gone back in time, as after a restore, a restart from a snapshot or a failover."
+    if rewind.is_brief:
+        text += " It seems to have lost only a few seconds."
+    text += " Jobs and changes from that time are gone."
+    if problem is not None:
+        command = suggest_command("restore --rewound")
+        return f"{text} Finished work may run again, so stop all instances and use {command}. Cause: {problem}"
+    if not held_count:
+        return f"{text} {suggest_command('review')} lists any work that an instance has held, to avoid repeating it."
+    jobs = "1 job" if held_count == 1 else f"{held_count:,} jobs"
+    return f"{text} This instance has held work of {jobs}, which may have been done. {advise_review()}"
 
 
 def describe_restore(restore: LastRestore) -> str:
