@@ -58,6 +58,9 @@ class _Kind(NamedTuple):
 _CHECKPOINT = _Kind("checkpoint", "checkpoint", MAX_CHECKPOINT_BYTES)
 _RESULT = _Kind("result", "return", MAX_RESULT_BYTES)
 
+DISCARDED_PAYLOAD = f'{{"{_PAYLOAD_MARKER}":1,"discarded":true}}'
+"""The smallest payload of a run whose exception matches its handler's `discard_on`."""
+
 
 class RunPayload(NamedTuple):
     """The handler's data stored with a run. `progress` is a JSON value."""

@@ -3,11 +3,16 @@
 import logging
 
 import pytest
+from prometheus_client import CollectorRegistry
 
 from leaselib import ConfigurationError, Every, Scheduler
 from leaselib._core.jobs.repair_recorder import RepairRecorder
 from leaselib._leases.requests import FindJobs
+from leaselib.cli import run_command
+from leaselib.integrations.prometheus import observe
 from leaselib.testing import Simulation
+from tests.support.dashboard import fetch
+from tests.support.dashboards import dashboard
 from tests.support.waiting import until
 
 
@@ -57,15 +62,35 @@ def test_one_off_fails_quietly_and_can_be_rerun_by_name(discard_on, earlier, cap
         assert site.summary(job) == ("success", False, False, None)
 
 
+@pytest.mark.parametrize("updates_record", [True, False], ids=["normal", "instance dies after the outcome"])
 @pytest.mark.parametrize("earlier", [[], [OUTAGE]])
-def test_nothing_needs_a_repair_if_the_instance_dies_before_it_updates_the_record(earlier, monkeypatch):
-    monkeypatch.setattr(RepairRecorder, "after_discard", lambda *_: None)
-    monkeypatch.setattr(RepairRecorder, "on_failures", lambda *_: None)
+def test_operator_has_nothing_to_repair(earlier, updates_record, monkeypatch, capsys):
+    if not updates_record:
+        monkeypatch.setattr(RepairRecorder, "after_discard", lambda *_: None)
     site = Site(*earlier, INVALID)
     with Simulation(site.scheduler) as simulation:
         job = site.scheduler.enqueue("check")
         simulation.advance(hours=1)
         assert site.summary(job) == DISCARDED
+        for command, expected in {
+            "status": "discarded: InvalidError: no manifest",
+            "failures": "No failed jobs found.",
+            "rerun --missing --dry-run": "No failed or lost slots are listed.",
+        }.items():
+            assert run_command(command.split(), "memory://", simulation.store) == 0
+            assert expected in capsys.readouterr().out
+        assert "All is well" in fetch(dashboard(simulation.store), "/").text
+        assert "discarded" in fetch(dashboard(simulation.store), f"/job?name={job}").text
+
+
+def test_metrics_count_a_discard_apart_from_failures():
+    site, registry = Site(INVALID), CollectorRegistry()
+    observe(site.scheduler, registry, read_store=False)
+    with Simulation(site.scheduler) as simulation:
+        site.scheduler.enqueue("check")
+        simulation.advance(minutes=1)
+    for status, count in {"discarded": 1, "failed": 0}.items():
+        assert registry.get_sample_value("leaselib_runs_total", {"job_name": "check", "status": status}) == count
 
 
 def test_rerun_decides_whether_the_work_is_missing():

@@ -245,3 +245,10 @@ def test_long_error_is_escaped_but_otherwise_complete(exporter):
     (attempt,) = exporter.get_finished_spans()
     assert attempt.status.description == f"ValueError: {text}{ESCAPED_NAME}"
     assert attempt.events[0].attributes["exception.message"] == text + ESCAPED_NAME
+
+
+def test_discarded_run_is_no_error(scheduler, exporter):
+    scheduler.handler("parse", discard_on=ValueError)(lambda: int("invalid"))
+    scheduler.enqueue("parse")
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert (attempt.attributes["leaselib.outcome"], attempt.status.is_ok, attempt.events) == ("discarded", True, ())

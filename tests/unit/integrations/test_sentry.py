@@ -63,3 +63,14 @@ def test_event_has_no_lone_surrogate(monkeypatch, handler):
         (event,) = until(lambda: events, "the event")
     assert NAME not in json.dumps(event, ensure_ascii=False, default=str)
     assert json.dumps(ESCAPED_NAME).strip('"') in json.dumps(event["exception"])
+
+
+def test_discarded_exception_is_not_reported(captured):
+    captured.clear()
+    scheduler = Scheduler("memory://", around=sentry.scope)
+    scheduler.handler("parse", discard_on=ValueError)(lambda text: 1 / int(text))
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        for text in ("invalid", "0"):
+            scheduler.enqueue("parse", kwargs={"text": text})
+        simulation.advance(minutes=1)
+    assert [type(error) for error in captured] == [ZeroDivisionError]
