@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from leaselib._formats.entries import short_digest
+from leaselib._formats.limits import HandlerLimits
 from leaselib._formats.presence import HANDLER_PREFIX, Instance, InstanceInfo
 from leaselib._job_rules.effective_options import HandlerOptions, options_of_handler
 from leaselib._job_rules.handler_pauses import PausesByHandler
@@ -39,6 +40,17 @@ class WorkerCount(NamedTuple):
 
     busy: int
     total: int
+
+
+def limits_of(instances: Iterable[Instance], handler: str) -> HandlerLimits | None:
+    """Return a handler's limits on the newest running instance that has any, and what all report about its backlog."""
+    newest_last = sorted(instances, key=lambda instance: instance.since)
+    reports = [one.report for one in newest_last if one.alive and one.report is not None]
+    limits = [report.limits[handler] for report in reports if handler in report.limits]
+    if not limits:
+        return None
+    holds_back, falls_behind = any(one.holds_back for one in limits), any(one.falls_behind for one in limits)
+    return limits[-1]._replace(holds_back=holds_back, falls_behind=falls_behind)
 
 
 class Fleet:
@@ -128,6 +140,10 @@ class Fleet:
     def options_of_handler(self, handler: str) -> HandlerOptions:
         """Return a handler's options, as its newest instance reports them. Prefer running ones."""
         return options_of_handler(self._reports_on(handler), handler)
+
+    def limits_of_handler(self, handler: str) -> HandlerLimits | None:
+        """Return a handler's `concurrency` and `rate`, if a running instance has any."""
+        return limits_of(self.with_handler(handler), handler)
 
     def _reports_on(self, handler: str) -> list[InstanceInfo]:
         """Return the reports of the running instances that have a handler, or else those of the stopped ones."""

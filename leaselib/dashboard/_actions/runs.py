@@ -25,7 +25,7 @@ def run_now(store: Store, form: Submission) -> str | None:
     return None
 
 
-def rerun(store: Store, form: Submission) -> Run:
+def rerun(store: Store, form: Submission) -> Run | str:
     slot = chosen_slot(store, form)
     check_slot_unchanged(store, form, slot)
     job = form.check_unchanged(store)
@@ -35,8 +35,10 @@ def rerun(store: Store, form: Submission) -> Run:
     reruns = Reruns(store._bind(), actor=form.actor, reason=form.reason)
     try:
         return reruns.rerun(form.job, slot, RUN_WAIT_S, only_if_missing=only_if_missing)
-    except RunRefusedError:
-        raise
+    except RunRefusedError as refusal:
+        if refusal.outcome != "queued":
+            raise
+        return str(refusal)
     except StoreError as error:
         if not error.transient and store.get(form.job, slot) is None:
             message = "That time is not a past slot of this job, or its run has been deleted. Nothing was changed."

@@ -1,0 +1,183 @@
+"""What a user writes and sees of a handler's `concurrency` and `rate`."""
+
+import json
+import threading
+import time
+from datetime import timedelta
+from random import Random
+
+import pytest
+
+from leaselib import ConfigurationError, Scheduler
+from leaselib._config.rates import start_gap_ms
+from leaselib.cli import main
+from leaselib.stores import RunRefusedError
+from leaselib.testing import Simulation
+from tests.support.waiting import wait_until
+
+
+@pytest.mark.parametrize(
+    ("rate", "count", "period_s"),
+    [
+        ("14/s", 14, 1),
+        ("100/min", 100, 60),
+        ("1000/hour", 1000, 3600),
+        ("10/m", 10, 60),
+        ("10/h", 10, 3600),
+        ("0.5/s", 0.5, 1),
+        ("50/10s", 50, 10),
+        (" 1,000 / Day\n", 1000, 86400),
+        ("14\xa0per second", 14, 1),
+        ("3 per 5 minutes", 3, 300),
+    ],
+)
+def test_rate_is_read_as_people_type_it(rate, count, period_s):
+    assert period_s * 1000 < start_gap_ms(rate) * count <= period_s * 1050 + 1e-6
+
+
+@pytest.mark.parametrize(
+    "rate",
+    [
+        14,
+        0,
+        True,
+        "",
+        "14",
+        "0/s",
+        "-1/s",
+        "/s",
+        "14/",
+        "1.000/h",
+        "1,5/s",
+        "10/M",
+        "1/ms",
+        "1/0s",
+        "1/month",
+        "9" * 10**6,
+    ],
+    ids=lambda rate: repr(rate)[:20],
+)
+def test_other_rates_are_refused_with_examples(rate):
+    with pytest.raises(ConfigurationError, match="Example: rate='14/s'"):
+        Scheduler("memory://").handler(rate=rate)
+
+
+def test_any_text_gives_a_positive_gap_or_the_same_error():
+    random, gaps = Random(1), []
+    for _ in range(5_000):
+        text = "".join(
+            random.choices(["1", "0", "14", ",", ".", "/", "/", " ", "per", "s", "m", "hour", "_", "٣"], k=4)
+        )
+        try:
+            gaps.append(start_gap_ms(text))
+        except ConfigurationError as error:
+            assert "rate must be" in str(error)  # noqa: PT017
+    assert min(gaps) > 0
+
+
+@pytest.mark.parametrize("concurrency", [0, -1, True, 1.5, "2"])
+def test_concurrency_is_a_positive_int(concurrency):
+    with pytest.raises(ConfigurationError, match="concurrency"):
+        Scheduler("memory://").handler(concurrency=concurrency)
+
+
+def test_limit_in_the_wrong_place_or_with_celerys_name_gets_advice():
+    scheduler = Scheduler("memory://")
+    with pytest.raises(ConfigurationError, match=r"handler\(rate='10/m'\)"):
+        scheduler.handler(rate_limit="10/m")
+    with pytest.raises(ConfigurationError, match="Only a handler"):
+        scheduler.every(minutes=1, concurrency=1)(lambda: None)
+
+
+class Site:
+    def __init__(self, rate):
+        self.scheduler, self.calls, self.alerts = Scheduler("memory://"), [], []
+        self.scheduler.on_problem(lambda subject, text: self.alerts.append(text))
+        self.scheduler.handler("mail", rate=rate)(self.mail)
+
+    def mail(self, ctx, fails=False):
+        self.calls.append(ctx.job)
+        if fails and self.calls.count(ctx.job) == 1:
+            raise OSError("refused")
+
+    def enqueue(self, count=1, **kwargs):
+        return [self.scheduler.enqueue("mail", kwargs=kwargs) for _ in range(count)]
+
+
+def test_backlog_that_drains_is_not_overdue():
+    site = Site("1/min")
+    with Simulation(site.scheduler) as simulation:
+        *_, last = site.enqueue(22)
+        simulation.advance(minutes=20)
+        assert (site.scheduler.view(last).overdue, site.alerts, len(site.calls)) == (None, [], 20)
+
+
+def test_backlog_that_only_grows_is_reported_even_across_deploys():
+    site = Site("1/min")
+    with Simulation(site.scheduler) as simulation:
+        for minute in range(19):
+            site.enqueue(2)
+            simulation.advance(minutes=1)
+            if minute % 7 == 6:
+                simulation.kill()
+                simulation.start()
+        assert "only grows under its limit of 1/min" in " ".join(site.alerts)
+
+
+def test_job_that_cannot_run_is_overdue_despite_a_backlog():
+    site = Site("1/min")
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        site.scheduler.store.put_job("odd", "mail", "now", kwargs={"unknown": 1})
+        site.enqueue(10)
+        simulation.advance(minutes=4)
+        assert site.scheduler.view("odd").overdue is not None
+
+
+def test_rerun_stays_queued_until_the_rate_allows_it():
+    site = Site("1/5min")
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        (job,) = site.enqueue(fails=True)
+        simulation.advance(seconds=5)
+        with pytest.raises(RunRefusedError, match="is queued") as refusal:
+            site.scheduler.rerun(job)
+        assert (refusal.value.outcome, site.calls) == ("queued", [job])
+        simulation.advance(timedelta(minutes=5))
+        assert (site.calls, site.scheduler.view(job).state) == ([job, job], "success")
+        with pytest.raises(RunRefusedError, match="Its handler has reached its limit of 1/5min"):
+            site.scheduler.rerun(job, site.scheduler.view(job).last.slot)
+
+
+def test_two_schedulers_share_the_limits_and_screens_show_them(store_url, capsys, tmp_path):
+    lock, may_end, running, peaks, starts = threading.Lock(), threading.Event(), set(), [], []
+
+    def mail(ctx):
+        with lock:
+            running.add(ctx.job)
+            peaks.append(len(running))
+            starts.append(time.monotonic())
+        may_end.wait(30)
+        running.remove(ctx.job)
+
+    def handlers():
+        assert main(["handlers", store_url, "--json"]) == 0
+        return json.loads(capsys.readouterr().out)["handlers"]
+
+    with Scheduler(store_url) as first, Scheduler(store_url) as second:
+        try:
+            for scheduler in (first, second):
+                scheduler.handler(concurrency=2, rate="50/s", jitter=0)(mail)
+                for _ in range(3):
+                    scheduler.enqueue("mail")
+            wait_until(lambda: len(running) == 2 and [one["waits_for_limit"] for one in handlers()] == [True])
+            assert [(one["concurrency"], one["rate"]) for one in handlers()] == [(2, "50/s")]
+            main(["handlers", store_url])
+            main(["status", store_url])
+            text = " ".join(capsys.readouterr().out.split())
+            assert "jobs wait for its limit of 2 at a time and 50/s" in text
+            assert "handler mail to 2 at a time and 50/s" in text
+            assert main(["export", store_url, "--output", f"{tmp_path}/export"]) == 0
+            assert "turn:" not in (tmp_path / "export").read_text()
+        finally:
+            may_end.set()
+        wait_until(lambda: len(peaks) == 6)
+    assert max(peaks) == 2

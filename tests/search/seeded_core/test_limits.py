@@ -1,0 +1,24 @@
+"""A handler's limits hold in seeded histories, and the checker notices if they do not."""
+
+import pytest
+
+from leaselib._core.limits.places import Places
+from leaselib._core.state.capacity import SharedLimit
+from tests.search.seeded_core.limits import run_history, violations
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(6), *(pytest.param(range(first, first + 30), marks=pytest.mark.slow) for first in (6, 36))], ids=str
+)
+def test_limits_hold_and_every_job_runs(seeds):
+    assert {seed: found for seed in seeds if (found := violations(run_history(seed)))} == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "method", "complaint"),
+    [(Places, "_note_runs_elsewhere", "at once"), (SharedLimit, "count_start", "in a second")],
+)
+def test_checker_notices_a_limit_that_is_not_applied(monkeypatch, owner, method, complaint):
+    monkeypatch.setattr(owner, method, lambda *_: None)
+    assert any(complaint in text for seed in range(100) for text in violations(run_history(seed)))
