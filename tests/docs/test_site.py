@@ -18,18 +18,9 @@ CLIPPED_TABLES = "tables => tables.filter(table => table.scrollWidth > table.cli
 
 
 SEARCHES = {
+    "task-queues": ["celery beat", "countdown", "eta", "task_always_eager", "revoke", "rate_limit"],
     "migrating": [
-        *[
-            "celery beat",
-            "countdown",
-            "eta",
-            "acks_late",
-            "autoretry",
-            "flower",
-            "task_always_eager",
-            "chord",
-            "revoke",
-        ],
+        *["acks_late", "autoretry", "flower", "chord"],
         *["sidekiq", "perform_in", "dead set", "unique jobs", "throttle", "quiet"],
         *["cronjob", "concurrencyPolicy", "backoffLimit"],
     ],
