@@ -2,18 +2,19 @@
 
 import json
 import threading
-import time
 from datetime import timedelta
 from random import Random
 
 import pytest
 
-from leaselib import ConfigurationError, Scheduler
+from leaselib import At, ConfigurationError, Scheduler
 from leaselib._config.rates import start_gap_ms
-from leaselib.cli import main
+from leaselib.cli import run_command
 from leaselib.stores import RunRefusedError
 from leaselib.testing import Simulation
-from tests.support.waiting import wait_until
+from tests.support.dashboard import fetch
+from tests.support.dashboards import dashboard
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize(
@@ -75,7 +76,7 @@ def test_any_text_gives_a_positive_gap_or_the_same_error():
     assert min(gaps) > 0
 
 
-@pytest.mark.parametrize("concurrency", [0, -1, True, 1.5, "2"])
+@pytest.mark.parametrize("concurrency", [0, -1, True, 1.5, "two"])
 def test_concurrency_is_a_positive_int(concurrency):
     with pytest.raises(ConfigurationError, match="concurrency"):
         Scheduler("memory://").handler(concurrency=concurrency)
@@ -127,7 +128,7 @@ def test_backlog_that_only_grows_is_reported_even_across_deploys():
 def test_job_that_cannot_run_is_overdue_despite_a_backlog():
     site = Site("1/min")
     with Simulation(site.scheduler, raise_errors=False) as simulation:
-        site.scheduler.store.put_job("odd", "mail", "now", kwargs={"unknown": 1})
+        site.scheduler.store.put_job("odd", "mail", At(simulation.now), kwargs={"unknown": 1})
         site.enqueue(10)
         simulation.advance(minutes=4)
         assert site.scheduler.view("odd").overdue is not None
@@ -139,45 +140,49 @@ def test_rerun_stays_queued_until_the_rate_allows_it():
         (job,) = site.enqueue(fails=True)
         simulation.advance(seconds=5)
         with pytest.raises(RunRefusedError, match="is queued") as refusal:
-            site.scheduler.rerun(job)
+            site.scheduler.store.rerun(job, wait=0.2)
         assert (refusal.value.outcome, site.calls) == ("queued", [job])
         simulation.advance(timedelta(minutes=5))
         assert (site.calls, site.scheduler.view(job).state) == ([job, job], "success")
         with pytest.raises(RunRefusedError, match="Its handler has reached its limit of 1/5min"):
-            site.scheduler.rerun(job, site.scheduler.view(job).last.slot)
+            site.scheduler.store.rerun(job, site.scheduler.view(job).last.slot, wait=0.2)
 
 
-def test_two_schedulers_share_the_limits_and_screens_show_them(store_url, capsys, tmp_path):
-    lock, may_end, running, peaks, starts = threading.Lock(), threading.Event(), set(), [], []
+def test_two_schedulers_share_the_limits_and_screens_show_them(store, capsys, tmp_path):
+    lock, may_end, running, peaks = threading.Lock(), threading.Event(), set(), []
 
     def mail(ctx):
         with lock:
             running.add(ctx.job)
             peaks.append(len(running))
-            starts.append(time.monotonic())
         may_end.wait(30)
         running.remove(ctx.job)
 
+    def command(*words):
+        return run_command(list(words), "memory://", store)
+
     def handlers():
-        assert main(["handlers", store_url, "--json"]) == 0
+        assert command("handlers", "--json") == 0
         return json.loads(capsys.readouterr().out)["handlers"]
 
-    with Scheduler(store_url) as first, Scheduler(store_url) as second:
+    with Scheduler(store) as first, Scheduler(store) as second:
         try:
             for scheduler in (first, second):
                 scheduler.handler(concurrency=2, rate="50/s", jitter=0)(mail)
                 for _ in range(3):
                     scheduler.enqueue("mail")
-            wait_until(lambda: len(running) == 2 and [one["waits_for_limit"] for one in handlers()] == [True])
+            until(lambda: len(running) == 2 and [one["waits_for_limit"] for one in handlers()] == [True])
             assert [(one["concurrency"], one["rate"]) for one in handlers()] == [(2, "50/s")]
-            main(["handlers", store_url])
-            main(["status", store_url])
+            command("handlers")
+            command("status")
             text = " ".join(capsys.readouterr().out.split())
             assert "jobs wait for its limit of 2 at a time and 50/s" in text
             assert "handler mail to 2 at a time and 50/s" in text
-            assert main(["export", store_url, "--output", f"{tmp_path}/export"]) == 0
+            page = fetch(dashboard(store), "/handlers").text
+            assert ("waiting for its limit" in page, "2 at a time and 50/s" in page) == (True, True)
+            assert command("export", "--output", f"{tmp_path}/export") == 0
             assert "turn:" not in (tmp_path / "export").read_text()
         finally:
             may_end.set()
-        wait_until(lambda: len(peaks) == 6)
+        until(lambda: len(peaks) == 6)
     assert max(peaks) == 2

@@ -31,6 +31,18 @@ SAMPLE_INTERVAL_MS = 300_000
 MAX_SAMPLED_JOBS = 1_000_000
 
 
+def update_limiters(instance: InstanceState, now_ms: int) -> None:
+    """Apply the limits of the handlers that have been added or replaced."""
+    for name, source in instance.new_sources.items():
+        source.shared = None
+        if replaced := instance.limiters.pop(name, None):
+            replaced.close(now_ms)
+        handler = instance.handlers[name]
+        if handler.concurrency or handler.rate:
+            instance.limiters[name] = Limiter(instance, handler, source)
+    instance.new_sources.clear()
+
+
 class Limiter(HandlerLimiter):
     """Applies the limits of one handler on one instance."""
 
