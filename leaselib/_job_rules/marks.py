@@ -58,7 +58,8 @@ def lost_marks(seen: Marks, found: Marks) -> list[Mark]:
     lost = []
     for name, mark in seen.items():
         if name not in found:
-            may_be_evicted = len(found) >= KEPT_MARKS and mark.at_ms < newest_ms - MIN_ENTRY_AGE_MS // 2
+            newer_count = sum(other.at_ms >= mark.at_ms for other in found.values())
+            may_be_evicted = newer_count >= KEPT_MARKS and mark.at_ms < newest_ms - MIN_ENTRY_AGE_MS // 2
             if not may_be_evicted:
                 lost.append(mark)
         elif found[name].number < mark.number:

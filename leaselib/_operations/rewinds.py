@@ -10,7 +10,7 @@ This is the hold of a restore (`_missing.doubt`), for fewer jobs, because the ap
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import batched, chain
 
 from leaselib._job_rules import registry, run_requests
@@ -58,8 +58,7 @@ class RewindHold:
             return  # An operator has dealt with this rewind while this instance was away.
         has_asked_for_review = False
         for names in batched(dict.fromkeys(self._candidates()), JOBS_PER_QUERY):
-            states = [state for state in store.job_states(names, 1).values() if isinstance(state, JobState)]
-            states = [state for state in states if self._is_affected(state)]
+            states = [state for state in self._read(names) if self._is_affected(state)]
             if not states:
                 continue
             if not has_asked_for_review:  # First, so that no crash leaves a held job without a reminder.
@@ -71,6 +70,14 @@ class RewindHold:
                     raise outcome
                 if outcome is True:
                     self.jobs.add(name)
+
+    def _read(self, names: Sequence[str]) -> Iterator[JobState]:
+        """Yield the jobs, without malformed ones, which cannot run."""
+        for state in self._store.job_states(names, 1).values():
+            if isinstance(state, JobState):
+                yield state
+            elif state.transient:
+                raise state
 
     def _candidates(self) -> Iterable[str]:
         if self._rewind.is_brief:

@@ -68,6 +68,8 @@ def describe_rewind(rewind: Rewind, held_count: int, problem: str | None) -> str
     if rewind.is_brief:
         text += " It seems to have lost only a few seconds."
     text += " Jobs and changes from that time are gone."
+    if rewind.is_brief and problem is None:
+        text += " Runs of that time can be repeated, unless a running instance has completed and held them."
     if problem is not None:
         command = suggest_command("restore --rewound")
         return f"{text} Finished work may run again, so stop all instances and use {command}. Cause: {problem}"

@@ -1,11 +1,12 @@
 """A run whose exception matches `discard_on` fails, but leaves nothing for an operator to do."""
 
 import logging
+from contextlib import suppress
 
 import pytest
 from prometheus_client import CollectorRegistry
 
-from leaselib import ConfigurationError, Every, Scheduler
+from leaselib import Aborted, ConfigurationError, Every, Scheduler
 from leaselib._core.jobs.repair_recorder import RepairRecorder
 from leaselib._leases.requests import FindJobs
 from leaselib.cli import run_command
@@ -117,6 +118,22 @@ def test_recurring_job_keeps_its_other_failures(earlier, covers_missed):
         assert view.last_error == ("KeyError: 'bug'" if view.failed else DISCARDED[-1])
         assert view.needs_rerun == (view.failed if covers_missed else bool(earlier))
         assert view.last.slot not in view.failed_slots
+
+
+def test_expected_error_after_a_timeout_is_a_real_failure():
+    site = Site()
+
+    @site.scheduler.handler(discard_on=InvalidError, max_runtime=1)
+    def slow(ctx):
+        with suppress(Aborted):
+            ctx.sleep(5)
+        raise INVALID
+
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        job = slow.enqueue()
+        simulation.advance(minutes=1)
+        assert site.summary(job)[:3] == ("failed", True, True)
+    assert site.alerts
 
 
 def test_function_that_raises_discards_nothing(caplog):

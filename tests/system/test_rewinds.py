@@ -220,6 +220,9 @@ OTHERS = {f"other-{number}": Mark(1, 500_000) for number in range(KEPT_MARKS)}
         pytest.param({"a": Mark(4, 500)}, True, id="lower"),
         pytest.param({"b": Mark(9, 500_000)}, True, id="absent"),
         pytest.param(dict.fromkeys(OTHERS, Mark(1, 500)), True, id="absent among older marks"),
+        pytest.param(
+            dict.fromkeys(OTHERS, Mark(1, 500)) | {"b": Mark(1, 500_000)}, True, id="absent, and another writes first"
+        ),
     ],
 )
 def test_only_a_rewind_loses_a_mark(found, is_lost):
