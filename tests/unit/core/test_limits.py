@@ -133,6 +133,15 @@ def test_claim_that_outlasts_its_turn_starts_nothing(late):
     assert (site.peak_concurrency(), site.unfinished(), len(site.calls)) == (1, [], 3)
 
 
+def test_only_one_of_the_instances_that_ask_at_once_gets_the_turn():
+    site = LimitedSite(concurrency=1, latency_ms=100)
+    site.enqueue(20)
+    for _ in range(3):
+        site.add_instance()
+    site.advance(15_000)
+    assert (site.peak_concurrency(), site.unfinished()) == (1, [])
+
+
 def test_lost_response_to_a_claim_costs_no_attempt():
     site = LimitedSite(concurrency=1)
     for _ in range(2):
