@@ -11,7 +11,7 @@ from leaselib.errors import ConfigurationError
 
 LATE_START_MS = 20
 """A start that is this late does not delay the next one, so that the time for a claim does not lower the rate."""
-MARGIN_MS = 30
+MARGIN_MS = 65
 """Added to the period, because calls reach a provider less evenly than they start."""
 
 # A number such as 1.000 is refused, because its point may separate thousands.

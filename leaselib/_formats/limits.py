@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 from leaselib._formats.decoding import optional, required
 from leaselib._formats.entries import short_digest
 
-GROWING_SAMPLES = 3
-"""A backlog *only grows* once this many samples have found it larger, and none in between has found it smaller."""
+GROWING_PEAKS = 3
+STALLED_MS = 3_600_000
 
 
 class HandlerLimits(NamedTuple):
@@ -18,7 +18,7 @@ class HandlerLimits(NamedTuple):
 
     Attributes:
         holds_back: Whether its jobs have recently had to wait for these limits.
-        falls_behind: Whether their backlog only grows.
+        falls_behind: Whether their backlog keeps growing, or does not shrink.
     """
 
     concurrency: int | None
@@ -43,22 +43,31 @@ class HandlerLimits(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """The latest sample of a handler's due jobs. `growth` counts the larger samples since the last smaller one."""
+    """What the samples of a handler's due jobs have shown since the smallest one.
+
+    Attributes:
+        peaks: How many samples have been larger than all before them.
+        shrunk_ms: When a sample was last smaller than the previous one.
+    """
 
     at_ms: int = 0
     size: int = 0
-    growth: int = 0
+    smallest: int = 0
+    largest: int = 0
+    peaks: int = 0
+    shrunk_ms: int = 0
 
-    @property
-    def only_grows(self) -> bool:
-        """Whether jobs keep arriving faster than they start."""
-        return self.growth >= GROWING_SAMPLES
+    def falls_behind(self, gap_ms: float) -> bool:
+        """Return whether jobs keep arriving faster than they start, or hardly start at all."""
+        return self.peaks >= GROWING_PEAKS or self.at_ms - self.shrunk_ms >= STALLED_MS + gap_ms
 
-    def with_sample(self, at_ms: int, size: int, max_age_ms: float) -> Backlog:
+    def with_sample(self, at_ms: int, size: int, max_age_ms: int) -> Backlog:
         """Return the next state. A previous sample that is older than `max_age_ms` belongs to an earlier backlog."""
-        if size < self.size or abs(at_ms - self.at_ms) > max_age_ms:
-            return Backlog(at_ms, size)
-        return Backlog(at_ms, size, self.growth + (size > self.size))
+        if size < self.smallest or size == 0 or abs(at_ms - self.at_ms) > max_age_ms:
+            return Backlog(at_ms, size, smallest=size, largest=size, shrunk_ms=at_ms)
+        peaks = self.peaks + (size > self.largest)
+        shrunk_ms = at_ms if size < self.size else self.shrunk_ms
+        return Backlog(at_ms, size, self.smallest, max(size, self.largest), peaks, shrunk_ms)
 
 
 class TurnRecord(NamedTuple):

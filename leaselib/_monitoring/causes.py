@@ -36,7 +36,7 @@ def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
         restart = remedies.advise_ending_hung_calls(instance.name for instance in running)
         return Cause(f"Too many calls of {subject} are hung. {restart}")
     if (limits := job.limits) is not None and limits.falls_behind:
-        growth = f"The backlog of {subject} only grows under its limit of {limits.describe()}."
+        growth = f"The backlog of {subject} does not drain under its limit of {limits.describe()}."
         return Cause(f"{growth} Raise the limit, enqueue fewer jobs, or look for a stuck run.", waits_for_worker=True)
     first_start = min(instance.since for instance in running)
     if missed.latest_ms < to_ms(first_start) and not conditions.waits_for_last_slot(job):

@@ -33,7 +33,7 @@ from tests.support.waiting import until
     ],
 )
 def test_rate_is_read_as_people_type_it(rate, count, period_s):
-    assert period_s * 1000 < start_gap_ms(rate) * count <= period_s * 1050 + 1e-6
+    assert period_s * 1000 < start_gap_ms(rate) * count <= period_s * 1100
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,22 @@ def test_backlog_that_only_grows_is_reported_even_across_deploys():
             if minute % 7 == 6:
                 simulation.kill()
                 simulation.start()
-        assert "only grows under its limit of 1/min" in " ".join(site.alerts)
+        assert "does not drain under its limit of 1/min" in " ".join(site.alerts)
+
+
+def test_backlog_that_grows_in_batches_is_reported():
+    site = Site("1/5min")
+    with Simulation(site.scheduler) as simulation:
+        for _ in range(5):
+            site.enqueue(4)
+            simulation.advance(minutes=11)
+        assert "does not drain" in " ".join(site.alerts)
+
+
+def test_eager_simulation_does_not_wait_for_the_rate():
+    site = Site("1/hour")
+    with Simulation(site.scheduler, eager=True):
+        assert site.enqueue(3) == site.calls
 
 
 def test_job_that_cannot_run_is_overdue_despite_a_backlog():

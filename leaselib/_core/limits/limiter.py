@@ -28,6 +28,7 @@ FIRST_RECOUNT_MS = 50
 TAKEOVER_RETRY_MS = 100
 HELD_BACK_MEMORY_MS = 60_000
 SAMPLE_INTERVAL_MS = 300_000
+MAX_SAMPLE_AGE_MS = 3 * SAMPLE_INTERVAL_MS
 MAX_SAMPLED_JOBS = 1_000_000
 
 
@@ -101,11 +102,11 @@ class Limiter(HandlerLimiter):
         if claim.limited_since_ms is None:
             claim.limited_since_ms = self._count_due_ms = now_ms
         has_place = isinstance(claim, TakeoverClaim) and self._has_own_place(claim, store_ms)
-        fits_the_rate = limit.is_open and len(limit.starting) <= limit.allowed
-        if fits_the_rate and (has_place or self._has_free_place(claim)):
+        can_start = has_place or (limit.is_open and self._has_free_place(claim))
+        if can_start and limit.is_open and len(limit.starting) <= limit.allowed:
             claim.reservation.needs_turn = not has_place
-        elif isinstance(claim, TakeoverClaim) and has_place and self._cannot_wait(claim, store_ms, now_ms):
-            claim.reservation.leave_limit()
+        elif can_start and isinstance(claim, TakeoverClaim) and self._cannot_wait(claim, store_ms, now_ms):
+            claim.reservation.needs_turn, claim.reservation.needs_gap = not has_place, False
         else:
             self._takeover_waits_until_ms = now_ms + 2 * TAKEOVER_RETRY_MS
             limit.yields_to_takeover = True
@@ -134,6 +135,7 @@ class Limiter(HandlerLimiter):
     def _cannot_wait(self, claim: TakeoverClaim, store_ms: int, now_ms: int) -> bool:
         """Return whether waiting for the turn or the rate would endanger the takeover's bound of two heartbeats."""
         latest_ms = claim.lease_end_ms + claim.run_job.options.heartbeat_ms * 3 // 2
+        latest_ms -= self._lead_ms() + TAKEOVER_RETRY_MS
         return store_ms + max(0, self._limit.next_start_ms - now_ms) >= latest_ms
 
     # Wanting the turn
@@ -150,6 +152,8 @@ class Limiter(HandlerLimiter):
 
     def _wants_turn(self, now_ms: int) -> bool:
         """Do not keep the turn through a long gap, because a crash would then cost a further gap."""
+        if now_ms < self._takeover_waits_until_ms or self._needs_sample(now_ms):
+            return True
         return self._can_use_turn(now_ms) and self._is_start_near(now_ms)
 
     def _lead_ms(self) -> int:
@@ -200,8 +204,8 @@ class Limiter(HandlerLimiter):
             self._held_back_until_ms = now_ms + HELD_BACK_MEMORY_MS
         holds_back = now_ms < self._held_back_until_ms
         backlog = self._turn.backlog
-        is_recent = abs(self._instance.poll_core.store_ms(now_ms) - backlog.at_ms) <= self._max_sample_age_ms()
-        falls_behind = holds_back and backlog.only_grows and is_recent
+        is_recent = abs(self._instance.poll_core.store_ms(now_ms) - backlog.at_ms) <= MAX_SAMPLE_AGE_MS
+        falls_behind = holds_back and is_recent and backlog.falls_behind(self._limit.gap_ms)
         if (holds_back, falls_behind) != (self.report.holds_back, self.report.falls_behind):
             self.report = self.report._replace(holds_back=holds_back, falls_behind=falls_behind)
             self._instance.on_report_changed()
@@ -214,18 +218,19 @@ class Limiter(HandlerLimiter):
         is_full = limit.is_open and limit.room(running) <= 0
         return self._can_use_turn(now_ms) and (is_full or self._turn.is_taken or not self._is_start_near(now_ms))
 
-    def _max_sample_age_ms(self) -> float:
-        return 3 * max(SAMPLE_INTERVAL_MS, self._limit.gap_ms)
+    def _needs_sample(self, now_ms: int) -> bool:
+        age_ms = abs(self._instance.poll_core.store_ms(now_ms) - self._turn.backlog.at_ms)
+        return self.report.holds_back and age_ms >= SAMPLE_INTERVAL_MS
 
     def _sample_backlog(self, now_ms: int) -> None:
-        """As the turn's holder, count the due jobs every few minutes, to notice a backlog that only grows."""
+        """As the turn's holder, count the due jobs every few minutes, to notice a backlog that does not drain."""
         turn, store_ms = self._turn, self._instance.poll_core.store_ms(now_ms)
-        if turn.is_taken or not self.report.holds_back or abs(store_ms - turn.backlog.at_ms) < SAMPLE_INTERVAL_MS:
+        if turn.is_taken or not self._needs_sample(now_ms):
             return
 
         def on_found(found: FoundJobs, _now_ms: int) -> None:
             if abs(store_ms - turn.backlog.at_ms) >= SAMPLE_INTERVAL_MS:  # The record may just have brought a sample.
-                turn.backlog = turn.backlog.with_sample(store_ms, found.total, self._max_sample_age_ms())
+                turn.backlog = turn.backlog.with_sample(store_ms, found.total, MAX_SAMPLE_AGE_MS)
 
         request = FindJobs("due", self._handler.name, max_ms=store_ms, limit=0, count_limit=MAX_SAMPLED_JOBS)
         self._instance.send(Query(request, on_found, uses_entry_table=True))

@@ -123,7 +123,8 @@ class Turn:
         if self.is_taken:
             return
         if limit.gap_ms and record.holder != self._token:
-            wait_ms = min(record.next_start_ms - store_ms, limit.gap_ms + self.round_trip_ms)
+            # Limit the wait, because a deploy may have raised the rate, or the store's clock may have been set back.
+            wait_ms = min(record.next_start_ms - store_ms, 2 * limit.gap_ms + self.round_trip_ms)
             limit.next_start_ms = max(limit.next_start_ms, now_ms + wait_ms)
         self._write(state.metadata.get("turn"), partial(self._on_taken, record.jobs), now_ms)
 

@@ -10,6 +10,8 @@ from leaselib._config.rates import LATE_START_MS
 
 CODE_SOURCE = ""
 """The name of the source that all jobs in code form. No handler can have this name."""
+TAKEOVER_ALLOWANCE_MS = 10_000
+"""A released run is normally taken over within this time."""
 
 
 @dataclass(slots=True, eq=False)
@@ -32,6 +34,8 @@ type RunId = tuple[str, int]
 @dataclass(slots=True, eq=False)
 class SharedLimit:
     """A handler's `concurrency` and `rate` across all instances. `limits` keeps it up to date.
+
+    Here, a *turn* is that of `limits`: the time in which this instance alone starts the handler's jobs.
 
     Attributes:
         gap_ms: The time between two starts, or 0 if there is no rate.
@@ -72,17 +76,16 @@ class SharedLimit:
         """Return when `update` will allow a further claim."""
         return math.floor(self.next_start_ms + self.allowed * self.gap_ms) + 1 - lead_ms
 
-    def count_start(self, run: RunId, now_ms: int) -> None:
+    def count_start(self, now_ms: int) -> None:
         """Move the next start on."""
         self.next_start_ms = max(self.next_start_ms, now_ms - LATE_START_MS) + self.gap_ms
         self.allowed = max(0, self.allowed - 1)
-        self.elsewhere.discard(run)
 
     def close(self) -> None:
         """Start nothing that was claimed in this turn, because the next holder may not have counted it."""
         self.turn_end_ms, self.is_open = 0, False
         for reservation in self.starting:
-            reservation.has_missed_turn = True
+            reservation.forfeit_start()
 
 
 @dataclass(slots=True, eq=False)
@@ -121,26 +124,27 @@ class Reservation:
 
     Attributes:
         needs_turn: Whether a limited handler may be called only in the turn in which it was claimed.
-        has_missed_turn: Whether that turn has ended.
+        needs_gap: Whether the call waits for the handler's rate, and counts against it.
         has_left_its_run: Whether the attempt has given up the thread without finishing its run.
     """
 
     __slots__ = (
         "_capacity",
+        "_is_forfeited",
         "_is_held",
         "_is_short",
         "_shared",
         "_source",
         "has_left_its_run",
-        "has_missed_turn",
+        "needs_gap",
         "needs_turn",
     )
 
     def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool) -> None:
         self._source = source
         self._capacity = capacity
-        self._is_held = self.needs_turn = True
-        self.has_missed_turn = self.has_left_its_run = False
+        self._is_held = self.needs_turn = self.needs_gap = True
+        self._is_forfeited = self.has_left_its_run = False
         self._is_short = is_short
         self._shared = source.shared
         capacity.reserved += 1
@@ -152,7 +156,7 @@ class Reservation:
     def start_delay_ms(self, now_ms: int) -> int:
         """Return how long the call must wait for the handler's rate, because its claim was sent ahead."""
         shared = self._shared
-        if shared is None or not self._may_start(shared, now_ms):
+        if shared is None or not self.needs_gap or not self._may_start(shared, now_ms):
             return 0
         return max(0, math.ceil(shared.next_start_ms) - now_ms)
 
@@ -161,16 +165,26 @@ class Reservation:
         shared = self._shared
         if shared is None:
             return True
-        self.leave_limit()
-        if not self._may_start(shared, now_ms):
-            return False
-        shared.count_start(run, now_ms)
-        return True
+        may_start = self._may_start(shared, now_ms)
+        if not may_start:
+            self.forfeit_start()
+        elif self.needs_gap:
+            shared.count_start(now_ms)
+        if may_start:
+            shared.elsewhere.discard(run)
+        self._leave_limit()
+        return may_start
+
+    def forfeit_start(self) -> None:
+        """Leave a gap in the rate for a run that may have been won and will be released. Its takeover cannot wait."""
+        if (shared := self._shared) is not None and not self._is_forfeited:
+            self._is_forfeited = True
+            shared.next_start_ms += shared.gap_ms + min(shared.gap_ms, TAKEOVER_ALLOWANCE_MS)
 
     def _may_start(self, shared: SharedLimit, now_ms: int) -> bool:
-        return not self.needs_turn or (not self.has_missed_turn and now_ms < shared.turn_end_ms)
+        return not self.needs_turn or (not self._is_forfeited and now_ms < shared.turn_end_ms)
 
-    def leave_limit(self) -> None:
+    def _leave_limit(self) -> None:
         """Stop counting as a start that is still to come."""
         if self._shared is not None:
             self._shared.starting.discard(self)
@@ -190,4 +204,4 @@ class Reservation:
             self._source.running -= 1
             self._source.running_short -= self._is_short
             if self._shared is not None:
-                self.leave_limit()
+                self._leave_limit()

@@ -152,6 +152,41 @@ def test_lost_response_to_a_claim_costs_no_attempt():
     assert site.unfinished() == []
 
 
+@pytest.mark.parametrize("fault", [lost_response(), Delivery(back_ms=4_000)], ids=["lost", "late"])
+def test_run_that_was_won_but_never_called_uses_up_a_start(fault):
+    site = LimitedSite()
+    site.limits = {"rate": "1/min"}
+    site.add_instance()
+    site.add_instance()
+    site.inject(fault, "claim", times=1)
+    site.enqueue(2)
+    site.advance(140_000)
+    first, second = site.calls
+    assert second.start_ms - first.start_ms >= 60_000
+
+
+def test_run_that_died_long_ago_is_taken_over_despite_a_slow_rate():
+    site = LimitedSite(duration_ms=lambda: 3_000)
+    site.limits = {"concurrency": 1, "rate": "1/hour"}
+    site.add_instance()
+    site.enqueue(2)
+    site.crash(first_call(site).instance)
+    site.advance(5 * LEASE_MS)
+    site.add_instance()
+    site.advance(2 * HEARTBEAT_MS)
+    assert [call.attempt for call in site.calls] == [1, 2]
+
+
+@pytest.mark.slow
+def test_backlog_behind_stuck_runs_falls_behind():
+    site = LimitedSite(concurrency=2, duration_ms=lambda: 10**9)
+    instance = site.add_instance(workers=2, lease=90, heartbeat=30)
+    site.enqueue(5)
+    for minutes, falls_behind in [(50, False), (20, True)]:
+        site.advance(minutes * 60_000)
+        assert instance.coordinator.instance.report().limits["mail"].falls_behind == falls_behind
+
+
 def test_dead_run_that_nobody_takes_over_frees_its_place():
     site = site_with(instances=0, concurrency=1, duration_ms=lambda: 1_000)
     old = site.add_instance(function=lambda language: None)
