@@ -75,7 +75,10 @@ class EnumParameters:
 
     def may_change(self, names: Iterable[str]) -> bool:
         """Return False if `restore` certainly leaves the arguments with these names as they are."""
-        return any(self._converter(name, imports=False) for name in names)
+        for name in names:
+            if self._converter(name, imports=False):
+                return True
+        return False
 
     def restore(self, kwargs: Mapping[str, Any], *, imports: bool = True) -> dict[str, Any]:
         """Return a job's arguments with their members. Without `imports`, skip the enums of a `lazy import`.

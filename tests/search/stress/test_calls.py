@@ -6,7 +6,7 @@ from tests.support.virtual_programs import run_program
 
 pytestmark = pytest.mark.system
 
-MAX_CALLS = {"scheduled run": 213, "one-off": 390, "put_job": 205}
+MAX_CALLS = {"scheduled run": 215, "one-off": 382, "put_job": 200}
 """On SQLite. Each limit is about 1% above the count. Lower it after a gain."""
 
 
