@@ -191,8 +191,8 @@ def test_forms_of_a_finished_one_off_say_that_they_repeat_its_work(site):
     put_reminder(site)
     assert "done again" not in site.open(REMINDER).text
     send_reminder(site)
-    for action in ("run", "reschedule"):
-        assert "its work will be done again" in forms_for(site.open(REMINDER), action)[0]
+    assert "its work will be done again" in forms_for(site.open(REMINDER), "reschedule")[0]
+    assert not forms_for(site.open(REMINDER), "run")
 
 
 def test_lost_slot_whose_rerun_has_failed_can_be_dismissed_on_the_page_of_that_rerun(site):
