@@ -36,7 +36,7 @@ from leaselib.integrations.django._tasks.options import BackendOptions
 from leaselib.integrations.django._tasks.results import Call
 
 _MAX_LISTED_RUNS = 1_000
-_django_log = logging.getLogger("django.tasks")
+_django_logger = logging.getLogger("django.tasks")
 _is_reporting_discard = ContextVar("is_reporting_discard", default=False)
 
 
@@ -195,7 +195,7 @@ def _earlier_runs(ctx: RunContext) -> list[RunRecord]:
 def _listen() -> None:
     for event in ("success", "failed", "interrupted", "lost"):
         scheduler.on(event, _on_end_of_attempt)
-    _django_log.addFilter(_lower_level_of_discard)
+    _django_logger.addFilter(_lower_level_of_discard)
 
 
 def _lower_level_of_discard(record: logging.LogRecord) -> bool:
@@ -203,7 +203,7 @@ def _lower_level_of_discard(record: logging.LogRecord) -> bool:
     if not _is_reporting_discard.get() or record.levelno != logging.ERROR:
         return True
     record.levelno, record.levelname = logging.INFO, "INFO"
-    return _django_log.isEnabledFor(logging.INFO)
+    return _django_logger.isEnabledFor(logging.INFO)
 
 
 def _on_end_of_attempt(event: Event) -> None:
