@@ -11,7 +11,16 @@ from hypothesis import strategies as st
 
 from leaselib import ConfigurationError, Every
 from leaselib._job_rules.registry import StoredDefinition
-from leaselib._leases.metadata import Doubt, LastSkip, LaterTry, MissingRange, Pause, SavedCheckpoint, ScheduleOverride
+from leaselib._leases.metadata import (
+    Doubt,
+    EarlyStart,
+    LastSkip,
+    LaterTry,
+    MissingRange,
+    Pause,
+    SavedCheckpoint,
+    ScheduleOverride,
+)
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.action import MAX_REASON_LENGTH, clean_reason
 from leaselib._transfer import reading
@@ -53,6 +62,7 @@ definitions = st.one_of(
 pauses = st.builds(Pause, st.none() | times, times, names, texts)
 counts = st.integers(1, 1000)
 later_tries = st.none() | st.builds(LaterTry, times, times, counts, counts)
+early_starts = st.none() | st.builds(EarlyStart, times, times)
 retentions = st.integers(0, 10**12)
 runs = st.builds(
     RunItem,
@@ -69,8 +79,8 @@ runs = st.builds(
 stored_jobs = st.builds(
     JobItem,
     names,
-    stored=st.builds(StoredItem, definitions, retentions, times, times, st.none(), later_tries)
-    | st.builds(StoredItem, definitions, retentions, times, st.none(), times, later_tries),
+    stored=st.builds(StoredItem, definitions, retentions, times, times, st.none(), later_tries, early_starts)
+    | st.builds(StoredItem, definitions, retentions, times, st.none(), times, later_tries, early_starts),
     pause=st.none() | pauses,
     paused_from_ms=st.none() | times,
     is_bulk_pause=st.booleans(),
