@@ -1,6 +1,7 @@
 """Count the round trips of an idle instance and of the first page, with whichever leaselib is on the path.
 
     python benchmarks/harness/round_trips.py URL HANDLER...
+    python benchmarks/harness/round_trips.py URL --failures    # Count those of the Failures page instead.
 
 A round trip is a batch of requests. The result is one line of JSON.
 """
@@ -66,12 +67,28 @@ def count_refresh_trips(store: Store, batches: list[int]) -> float:
     return sum(counts[1:]) / REFRESHES
 
 
+def count_failures_trips(store: Store, batches: list[int]) -> int:
+    """Load the Failures page with nothing cached."""
+    app = dashboard(store, authorize=lambda _environ, action, _job: action == "view")
+    environ = {"PATH_INFO": "/failures"}
+    setup_testing_defaults(environ)
+    statuses = []
+    before = len(batches)
+    app(environ, lambda status, _: statuses.append(status))
+    assert statuses == ["200 OK"], statuses
+    return len(batches) - before
+
+
 def main() -> None:
     url, *handlers = sys.argv[1:]
     with closing(open_store(url)) as store:
         batches = count_batches(store)
-        trips = {"refresh of the first page": count_refresh_trips(store, batches)}
-        trips["minute of an idle instance"] = count_idle_trips(url, handlers, batches)
+        trips: dict[str, float] = {}
+        if handlers == ["--failures"]:
+            trips["Failures page"] = count_failures_trips(store, batches)
+        else:
+            trips["refresh of the first page"] = count_refresh_trips(store, batches)
+            trips["minute of an idle instance"] = count_idle_trips(url, handlers, batches)
     print(json.dumps(trips))
 
 

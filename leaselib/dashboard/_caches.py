@@ -43,24 +43,25 @@ class _CachedResult[T]:
     expires_ms: int
 
 
-class TimedCache[T]:
+class TimedCache[**P, T]:
     """A query whose result all viewers share for a limited time.
 
-    With a `ttl_ms` of 0, a result is reused only if it is large or if the query is slow.
+    With a `ttl_ms` of 0, a result is reused only if it is large or if the query is slow. A call passes its
+    arguments on to the query, but they do not select the result.
     """
 
-    def __init__(self, query: Callable[[], T], ttl_ms: int, is_large: Callable[[T], bool] = lambda _: False) -> None:
+    def __init__(self, query: Callable[P, T], ttl_ms: int, is_large: Callable[[T], bool] = lambda _: False) -> None:
         self._query = query
         self._is_large = is_large
         self._ttl_ms = ttl_ms
         self._result: _CachedResult[T] | None = None
 
-    def __call__(self) -> T:
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
         previous = self._result
         started_ms = clock.SYSTEM.boot_ms()
         if previous is not None and started_ms < previous.expires_ms:
             return previous.value
-        value = self._query()
+        value = self._query(*args, **kwargs)
         duration_ms = clock.SYSTEM.boot_ms() - started_ms
         ttl_ms = LARGE_RESULT_TTL_MS if self._is_large(value) else self._ttl_ms
         # Take the shorter of the last two durations. Otherwise one stall of 3 s would keep a result for a minute.

@@ -3,6 +3,7 @@
 import io
 import re
 from datetime import timedelta
+from itertools import pairwise
 
 import pytest
 
@@ -96,6 +97,20 @@ def test_screens_do_not_read_the_reminders_of_later_days(site):
     listing = JobListing(site.store._bind(5), None)
     assert screens.tries_by_error(listing).searched == try_search.NEXT_JOBS
     assert try_search.find_tries(listing, "mail").searched == 65
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bytes_per_trip", "sizes"), [(try_search.BYTES_PER_ROUND_TRIP, [10, 55]), (1, [10] * 6 + [5])]
+)
+def test_search_reads_as_many_records_at_once_as_their_size_allows(site, monkeypatch, bytes_per_trip, sizes):
+    monkeypatch.setattr(try_search, "JOBS_PER_READ", 10)
+    monkeypatch.setattr(try_search, "BYTES_PER_ROUND_TRIP", bytes_per_trip)
+    site.put_reminders(60, 10 * MINUTE)
+    read = [0]
+    found = try_search.find_tries(JobListing(site.store._bind(5), None), None, 100, lambda count, _: read.append(count))
+    assert [after - before for before, after in pairwise(read)] == sizes
+    assert len(found.jobs) == 5
 
 
 STARTS = {
