@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from datetime import timedelta
 
+from leaselib._util.clock import MILLISECOND
 from leaselib._util.parsing import MAX_TEXT_LENGTH, ParseError, is_number, normalize, parse_duration
 from leaselib._util.validation import MAX_DURATION_MS, clean_text, explain
 from leaselib.errors import ConfigurationError
@@ -29,6 +30,8 @@ def parse_interval(text: str) -> Every:
         if is_number(typed):  # An operator who meant minutes would run the job 60 times too often.
             raise ParseError(f"The number {typed} has no unit.")
         interval = parse_duration(typed)
+        if interval < MILLISECOND or interval % MILLISECOND:
+            raise ParseError("It must be a whole number of milliseconds, and more than zero.")
         if interval > timedelta(milliseconds=MAX_DURATION_MS):
             raise ParseError("The limit is 100 years.")
     except ParseError as error:

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from leaselib._util.formatting import format_iso
 from leaselib.dashboard._assets import asset_url
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import absolute_time, alert, empty_state, heading, job_url
+from leaselib.dashboard._views.components import absolute_time, alert, empty_state, heading
 from leaselib.dashboard._views.graphics import logo
 
 TABS = {
@@ -21,6 +21,7 @@ TABS = {
     "store": "Store",
     "audit": "Audit log",
 }
+_DESTINATIONS = {"job": "the job", "failures": "the failures", "handlers": "the handlers", "repair": "the repair"}
 
 
 @dataclass(frozen=True)
@@ -34,12 +35,19 @@ class Page:
     status: HTTPStatus = HTTPStatus.OK
 
 
-def message_page(title: str, message: str, job: str | None = None) -> Page:
-    return Page(title=title, content=join(heading(title), empty_state(message), _back_to_job(job)))
+def message_page(title: str, message: str, back_url: str | None = None) -> Page:
+    return Page(title=title, content=join(heading(title), empty_state(message), _back_link(back_url)))
 
 
 def refusal_page(
-    title: str, message: str, form: Html | None, job: str | None, status: HTTPStatus, *, reason: str = ""
+    title: str,
+    message: str,
+    form: Html | None,
+    job: str | None,
+    status: HTTPStatus,
+    *,
+    back_url: str | None = None,
+    reason: str = "",
 ) -> Page:
     """Say why a form was refused, and show it again with the user's input if sending it again can help.
 
@@ -48,12 +56,16 @@ def refusal_page(
     typed = form
     if form is None and reason:
         typed = element("p", "Your reason was not recorded: “", element("bdi", reason), "”", class_="muted")
-    content = join(heading(title, count=job), alert("refusal", message), typed, _back_to_job(job))
+    content = join(heading(title, count=job), alert("refusal", message), typed, _back_link(back_url))
     return Page(title=title, content=content, is_final=True, status=status)
 
 
-def _back_to_job(job: str | None) -> Html | None:
-    return element("p", element("a", "Back to the job", href=job_url(job))) if job else None
+def _back_link(url: str | None) -> Html | None:
+    """Return the link that leads on from a message. After a form, `static/live.js` makes a reload lead there too."""
+    if url is None:
+        return None
+    destination = _DESTINATIONS.get(url.partition("?")[0], "the overview")
+    return element("p", element("a", f"Back to {destination}", href=url, id="back"))
 
 
 def outage_page() -> Page:
