@@ -2,10 +2,11 @@
 
 | module | what it stores |
 | --- | --- |
-| `entries` | The entry table, in which the next three are kept |
+| `entries` | The entry table, in which the next four are kept |
 | `audit` | The audit log |
 | `presence` | What each instance reports about itself |
 | `progress` | What a handler reports about its run |
+| `tallies` | How many runs of each handler an instance has ended, and when |
 | `checkpoints`, `diagnostics` | A run's checkpoint, result, traceback and log records |
 | `argument_types` | The arguments that JSON lacks |
 

@@ -23,6 +23,7 @@ class EntryKind:
     AUDIT: Final = "acts"  # An ActionRecord under a random name.
     INSTANCES: Final = "instances"  # An InstanceInfo under its `entry_name`.
     MARKS: Final = "marks"  # A counter under a random name for each instance. See `_job_rules.marks`.
+    TALLIES: Final = "tallies"  # Counts of runs, under a random name for each instance and hour. See `tallies`.
     PROGRESS: Final = "progress"  # A Progress under a RunKey.
     SCAN_ELECTION: Final = "scans"  # An entry per scan period. Its first writer normally performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan, its capacity check and its reports.
