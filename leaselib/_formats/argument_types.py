@@ -21,27 +21,28 @@ from zoneinfo import ZoneInfo
 from leaselib._hosts.stack import loaded_module
 
 DICT_TYPES = (dict, frozendict)
+CONTAINER_TYPES = (*DICT_TYPES, list, tuple)
 _JSON_SCALARS = (str, int, float, type(None))
+_EXACT_SCALARS = frozenset({*_JSON_SCALARS, bool})
 _DURATION = re.compile(r"(-?)P(\d+)DT(\d+)(?:\.(\d{6}))?S")
 
 
 def split_types(value: Any) -> tuple[Any, Any]:
     """Return a value as JSON, and the types of its parts, which are None if it was JSON already."""
-    if isinstance(value, _JSON_SCALARS):
-        return value, None
-    is_dict = isinstance(value, DICT_TYPES)
-    if not is_dict and not isinstance(value, (list, tuple)):
-        return as_text(value)
-    plain, types = {}, {}
+    if not isinstance(value, CONTAINER_TYPES):
+        return (value, None) if isinstance(value, _JSON_SCALARS) else as_text(value)
     # Read a dict through `items()`, as `json` does. `dict()` would copy the inner lists of Django's `QueryDict`.
-    for key, item in value.items() if is_dict else enumerate(value):
-        if isinstance(item, _JSON_SCALARS):
-            plain[key] = item  # This saves a call for each item of a long list.
-            continue
-        plain[key], item_types = split_types(item)
-        if item_types:
-            types[key if isinstance(key, str) else str(key)] = item_types
-    return plain if is_dict else list(plain.values()), types or None
+    plain: Any = dict(value.items()) if isinstance(value, DICT_TYPES) else list(value)
+    is_dict = type(plain) is dict
+    if _EXACT_SCALARS.issuperset(map(type, plain.values() if is_dict else plain)):
+        return plain, None
+    types = {}
+    for key, item in plain.items() if is_dict else enumerate(plain):
+        if type(item) not in _EXACT_SCALARS:
+            plain[key], item_types = as_text(item) if type(item) in _TYPE_NAMES else split_types(item)
+            if item_types:
+                types[key if isinstance(key, str) else str(key)] = item_types
+    return plain, types or None
 
 
 def restore_types(plain: Any, types: Any) -> Any:
@@ -50,9 +51,10 @@ def restore_types(plain: Any, types: Any) -> Any:
         return plain
     if isinstance(types, str):
         return _from_text(plain, types)
-    for name, item_types in types.items():
-        key = int(name) if isinstance(plain, list) else name
-        plain[key] = restore_types(plain[key], item_types)
+    keys = map(int, types) if isinstance(plain, list) else types
+    for key, item_types in zip(keys, types.values(), strict=True):
+        restore = _from_text if isinstance(item_types, str) else restore_types
+        plain[key] = restore(plain[key], item_types)
     return plain
 
 
@@ -73,22 +75,25 @@ def as_text(value: Any) -> tuple[str, str | None]:
         TypeError: No value of this type can be stored.
         ValueError: This value would not come back as it is. The message continues a sentence about it.
     """
-    if _is_lazy_text(value):
-        return str(value), None  # It is translated now, while the caller's language is active.
-    name = next((name for name, codec in _CODECS.items() if isinstance(value, codec.kind)), None)
+    name = _TYPE_NAMES.get(type(value))
     if name is None:
-        raise TypeError(type(value).__name__)
-    if isinstance(value, Decimal) and not value.is_finite():
-        raise ValueError("is not a finite number")
-    if isinstance(value, time) and value.tzinfo is not None and value.utcoffset() is None:
-        raise ValueError("is a time whose zone needs a date")
+        if _is_lazy_text(value):
+            return str(value), None  # It is translated now, while the caller's language is active.
+        name = _name_of_base_type(value)
     codec = _CODECS[name]
     text = codec.to_text(value)
-    if isinstance(value, datetime) and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
+    if name == "datetime" and isinstance(value.tzinfo, ZoneInfo) and value.tzinfo.key:
         name = f"{name} {value.tzinfo.key}"
     if type(value) is not codec.kind and _differs(codec.parse(text), value):  # pandas adds nanoseconds.
         raise ValueError(f"holds more than a {codec.kind.__name__} can")
     return text, name
+
+
+def _name_of_base_type(value: object) -> str:
+    for name, codec in _CODECS.items():
+        if isinstance(value, codec.kind):
+            return name
+    raise TypeError(type(value).__name__)
 
 
 def _differs(parsed: Any, value: Any) -> bool:
@@ -102,6 +107,8 @@ def _differs(parsed: Any, value: Any) -> bool:
 def _from_text(text: object, type_name: str) -> Any:
     if not isinstance(text, str):
         raise TypeError("a typed argument must be stored as text")
+    if codec := _CODECS.get(type_name):
+        return codec.parse(text)
     name, _, zone_name = type_name.partition(" ")
     value = _CODECS[name].parse(text)
     return _in_zone(value, zone_name) if zone_name else value
@@ -126,6 +133,12 @@ def _in_zone(value: datetime, zone_name: str) -> datetime:
     return value
 
 
+def _time_text(value: time) -> str:
+    if value.tzinfo is not None and value.utcoffset() is None:
+        raise ValueError("is a time whose zone needs a date")
+    return time.isoformat(value)
+
+
 def _timedelta_text(value: timedelta) -> str:
     """Return an ISO 8601 duration, such as P1DT600S."""
     sign = "-" if value.days < 0 else ""
@@ -141,6 +154,12 @@ def _parse_timedelta(text: str) -> timedelta:
     sign, days, seconds, microseconds = match.groups()
     length = timedelta(int(days), int(seconds), int(microseconds or 0))
     return -length if sign else length
+
+
+def _decimal_text(value: Decimal) -> str:
+    if not value.is_finite():
+        raise ValueError("is not a finite number")
+    return Decimal.__str__(value)
 
 
 def _parse_decimal(text: str) -> Decimal:
@@ -163,7 +182,8 @@ _CODECS = {
     "uuid": _Codec(UUID, UUID.__str__, UUID),
     "datetime": _Codec(datetime, datetime.isoformat, datetime.fromisoformat),  # A subclass of date, so it comes first.
     "date": _Codec(date, date.isoformat, date.fromisoformat),
-    "time": _Codec(time, time.isoformat, time.fromisoformat),
+    "time": _Codec(time, _time_text, time.fromisoformat),
     "timedelta": _Codec(timedelta, _timedelta_text, _parse_timedelta),
-    "decimal": _Codec(Decimal, Decimal.__str__, _parse_decimal),
+    "decimal": _Codec(Decimal, _decimal_text, _parse_decimal),
 }
+_TYPE_NAMES = {codec.kind: name for name, codec in _CODECS.items()}

@@ -11,13 +11,12 @@ such a result under the key `value`, beside a `result_error`. That release sees 
 from __future__ import annotations
 
 import json
-import math
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
-from leaselib._formats.argument_types import DICT_TYPES, as_text, restore_types, split_types
+from leaselib._formats.argument_types import CONTAINER_TYPES, DICT_TYPES, as_text, restore_types, split_types
 from leaselib._formats.decoding import DECODE_ERRORS
 from leaselib._formats.diagnostics import MAX_TRACEBACK_LENGTH, LogEntry, LogLine, decode_log, newest_lines, shorten
 from leaselib._formats.progress import Progress
@@ -41,10 +40,9 @@ _MAX_RESULT_BYTES_OF_2_1 = 16 * 1024
 _RESULT_ERROR_FOR_2_1 = "It has over 16 KiB or a type that JSON lacks, and release 2.1 cannot read or export that."
 _UNREADABLE_RESULT = "Its types are malformed, or are from a later release."
 
-_DIGITS_PER_BIT = math.log10(2)
 _JSON_STRING = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"')
 _BRACKET = re.compile(r"[\[\]{}]")
-_DIGITS = re.compile(r"[0-9]+")
+_DIGITS_TO_ZEROS = bytes.maketrans(b"123456789", b"000000000")
 
 
 class _Kind(NamedTuple):
@@ -120,7 +118,7 @@ def has_non_string_key(value: object) -> bool:
         item = pending.pop()
         if isinstance(item, DICT_TYPES) and not all(isinstance(key, str) for key in item):
             return True
-        pending.extend(_children(item) or ())
+        pending.extend(_children(item))
     return False
 
 
@@ -279,8 +277,8 @@ def _encode(value: Any, kind: _Kind) -> str:
 
 def _with_string_keys(value: Any) -> Any:
     """Copy a value with the keys that JSON would give it, so that the table of types has the same keys."""
-    if isinstance(value, list | tuple):
-        return [_with_string_keys(item) for item in value]
+    if isinstance(value, (list, tuple)):
+        return [_with_string_keys(item) if isinstance(item, CONTAINER_TYPES) else item for item in value]
     if not isinstance(value, DICT_TYPES):
         return value
     return {
@@ -311,22 +309,29 @@ def _check_value_limits(value: object, kind: _Kind) -> bool:
 
     Return whether it has only JSON's types.
     """
-    min_bytes, is_plain = 0, True
+    min_bytes, is_plain, max_bytes = 0, True, kind.max_bytes
     stack: list[Iterator[object]] = [iter([value])]
     while stack:
         for item in stack[-1]:
-            children = _children(item)
-            if children is None and not isinstance(item, str | int | float | None):
-                is_plain = False
-                min_bytes += len(_text_of(item, kind))
-            min_bytes += _min_encoded_size(item)
-            _check_size(min_bytes, kind)
-            if children is not None:
+            if isinstance(item, str):
+                min_bytes += len(item) + 2
+            elif isinstance(item, int):
+                min_bytes += item.bit_length() * 3 // 10 or 1  # Ten bits take at least three digits.
+            elif isinstance(item, CONTAINER_TYPES):
+                min_bytes += 1
                 _check_depth(len(stack), kind)
-                stack.append(iter(children))
+                stack.append(iter(_children(item)))
                 break  # Descend. The current iterator resumes afterwards.
+            elif item is None or isinstance(item, float):
+                min_bytes += 1
+            else:
+                is_plain = False
+                min_bytes += 1 + len(_text_of(item, kind))
+            if min_bytes > max_bytes:
+                break
         else:
             stack.pop()
+        _check_size(min_bytes, kind)
     return is_plain
 
 
@@ -339,32 +344,27 @@ def _text_of(item: object, kind: _Kind) -> str:
         raise _not_json(ValueError(f"it has a value that {error}"), kind) from None
 
 
-def _min_encoded_size(item: object) -> int:
-    """Return a lower bound for the bytes that an item takes in JSON, excluding its children."""
-    if isinstance(item, str):
-        return len(item) + len('""')
-    if isinstance(item, int):
-        return max(1, int(item.bit_length() * _DIGITS_PER_BIT))
-    return 1
-
-
-def _children(item: object) -> Iterable[object] | None:
+def _children(item: object) -> Iterable[object]:
     if isinstance(item, DICT_TYPES):
         return chain.from_iterable(item.items())
-    if isinstance(item, (list, tuple)):
-        return item
-    return None
+    return item if isinstance(item, (list, tuple)) else ()
 
 
 def _check_text_limits(text: str, kind: _Kind) -> None:
     _check_size(len(text.encode()), kind)
+    if text.count("[") + text.count("{") <= MAX_CHECKPOINT_DEPTH and not _has_too_many_digits(text):
+        return  # It is within the limits even if the contents of its strings count.
     structure = _JSON_STRING.sub("", text)
     depth_changes = (1 if bracket in "[{" else -1 for bracket in _BRACKET.findall(structure))
     _check_depth(max(accumulate(depth_changes), default=0), kind)
-    if any(len(number) > MAX_CHECKPOINT_DIGITS for number in _DIGITS.findall(structure)):
+    if _has_too_many_digits(structure):
         raise ConfigurationError(
             f"A number in a {kind.noun} is limited to {MAX_CHECKPOINT_DIGITS} digits. Convert it to a string."
         )
+
+
+def _has_too_many_digits(text: str) -> bool:
+    return b"0" * (MAX_CHECKPOINT_DIGITS + 1) in text.encode().translate(_DIGITS_TO_ZEROS)
 
 
 def _check_size(size: int, kind: _Kind) -> None:

@@ -14,6 +14,7 @@ A stored job has a `StoredDefinition` instead.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
@@ -51,6 +52,8 @@ DROPPED_JOB_RETENTION_MS = 30 * 86_400_000
 """How long a job that seems to have been dropped from the code is kept with its runs."""
 
 _COMPACT_JSON = json.JSONEncoder(separators=(",", ":"))
+_INPUT_WITH_HANDLER = re.compile(r'\{"definition":"\{\\"handler\\":\\"([^"\\]+)\\",')
+"""How the input of a stored job's scheduled run begins, unless the handler's name has an escaped character."""
 
 
 class Registration(NamedTuple):
@@ -213,6 +216,8 @@ def definition_of_run(record: RunRecord) -> StoredDefinition | None:
 
 def handler_name_of(record: RunRecord) -> str | None:
     """Return the handler with which a run of a stored job was started, or None for any other run."""
+    if start := _INPUT_WITH_HANDLER.match(record.run_input or ""):
+        return start[1]  # Each event needs the name, and the arguments after it can be large.
     definition = definition_of_run(record)
     return None if definition is None else definition.handler
 

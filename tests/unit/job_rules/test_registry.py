@@ -79,3 +79,11 @@ def test_cause_for_not_running_applies_to_one_version():
 
 def test_registration_whose_schedule_is_no_text_is_left_out():
     assert list(registry.registrations_of(registered() | registered("other", text=5, at_ms=M))) == ["group"]
+
+
+@pytest.mark.parametrize("handler", ["mail", "shop.tasks.send@other", "é", 'a","b', "a\\"])
+@pytest.mark.parametrize("origin", [RunInput(), RunInput(rerun_of_ms=M), RunInput(is_extra=True)])
+def test_handler_of_a_run_is_that_of_its_definition(handler, origin):
+    definition = registry.StoredDefinition(handler, "every 1 min", {"handler": "other"}, {}).encode()
+    record = run(M)._replace(run_input=origin._replace(definition=definition).encode())
+    assert registry.handler_name_of(record) == handler
