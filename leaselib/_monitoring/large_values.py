@@ -7,6 +7,7 @@ need 400 kB. So it replaces each large value with `OMITTED` as soon as its batch
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterable
 from itertools import batched
 
@@ -23,15 +24,36 @@ MAX_KEPT_LENGTH = 4096
 OMITTED = "(too large for a summary)"
 
 
+class TooMuchToRead(Exception):
+    """The jobs' large values exceed the reader's budget."""
+
+
 def read_without_large_values(
-    store: BoundStore, names: Iterable[str], counted: int
+    store: BoundStore, names: Iterable[str], counted: int, budget: float = math.inf
 ) -> dict[str, JobState | StoreError]:
-    """Read jobs as `job_states` does."""
+    """Read jobs as `job_states` does.
+
+    The store still sends the large values. Once they have more characters than `budget`, raise TooMuchToRead instead of
+    reading another batch.
+    """
     states: dict[str, JobState | StoreError] = {}
     for batch in batched(names, JOBS_PER_QUERY):
+        if budget < 0:
+            raise TooMuchToRead
         for name, state in store.job_states(batch, counted).items():
-            states[name] = state if isinstance(state, StoreError) else _shorten_job(state)
+            if isinstance(state, StoreError):
+                states[name] = state
+            else:
+                states[name] = _shorten_job(state)
+                budget -= _length_of_large_values(state)
     return states
+
+
+def _length_of_large_values(state: JobState) -> int:
+    texts = [state.metadata.get(STORED_DEFINITION_KEY)]
+    for run in filter(None, (state.newest, *state.unfinished)):
+        texts += [run.run_input, run.checkpoint]
+    return sum(len(text) for text in texts if isinstance(text, str) and _is_large(text))
 
 
 def _shorten_job(state: JobState) -> JobState:

@@ -121,6 +121,6 @@ def test_summary_leaves_out_only_large_values():
         scheduler.put_jobs(StoredJob(name, "echo", At(simulation.now), {"value": VALUES[name]}) for name in names)
         simulation.advance(10)
         read = partial(read_views, scheduler.store._bind(), names, None, None, with_failed_slots=True)
-        whole, (large, typed) = read(), read(with_large_values=False)
+        whole, (large, typed) = read(), read(large_value_budget=0)
     assert (large.kwargs, large.result, large.last.result_error) == ({"...": OMITTED}, OMITTED, None)
     assert [replace(large, kwargs=whole[0].kwargs, last=replace(large.last, result=LARGE)), typed] == whole
