@@ -1,6 +1,7 @@
 """Count the round trips of an idle instance and of the first page, with whichever leaselib is on the path.
 
     python benchmarks/harness/round_trips.py URL HANDLER...
+    python benchmarks/harness/round_trips.py URL               # Omit the idle instance.
     python benchmarks/harness/round_trips.py URL --failures    # Count those of the Failures page instead.
 
 A round trip is a batch of requests. The result is one line of JSON.
@@ -51,8 +52,8 @@ def count_idle_trips(url: str, handlers: list[str], batches: list[int]) -> float
         return (len(batches) - before) / IDLE_MINUTES
 
 
-def count_refresh_trips(store: Store, batches: list[int]) -> float:
-    """Load the first page, refresh it once a second as a browser does, and return the mean of the refreshes."""
+def count_first_page_trips(store: Store, batches: list[int]) -> dict[str, float]:
+    """Load the first page, and refresh it once a second as a browser does. Average the refreshes."""
     app = dashboard(store, authorize=lambda _environ, action, _job: action == "view")
     statuses = []
     counts = []
@@ -64,7 +65,7 @@ def count_refresh_trips(store: Store, batches: list[int]) -> float:
         counts.append(len(batches) - before)
         time.sleep(1)
     assert set(statuses) == {"200 OK"}, statuses
-    return sum(counts[1:]) / REFRESHES
+    return {"first page": counts[0], "refresh of the first page": sum(counts[1:]) / REFRESHES}
 
 
 def count_failures_trips(store: Store, batches: list[int]) -> int:
@@ -87,8 +88,9 @@ def main() -> None:
         if handlers == ["--failures"]:
             trips["Failures page"] = count_failures_trips(store, batches)
         else:
-            trips["refresh of the first page"] = count_refresh_trips(store, batches)
-            trips["minute of an idle instance"] = count_idle_trips(url, handlers, batches)
+            trips |= count_first_page_trips(store, batches)
+            if handlers:
+                trips["minute of an idle instance"] = count_idle_trips(url, handlers, batches)
     print(json.dumps(trips))
 
 

@@ -28,6 +28,7 @@ from leaselib._formats.tallies import (
     Tally,
     decode_tallies,
 )
+from leaselib._job_rules.handler_pauses import PausesByHandler
 from leaselib._leases.requests import FindJobs, ListEntries, Request
 from leaselib._leases.rules import MIN_TIME_MS
 from leaselib._monitoring.listing import COUNT_LIMIT, JobCount
@@ -86,10 +87,19 @@ class Activity:
         return sum(step.failed for step in self.steps)
 
     @property
+    def has_runs(self) -> bool:
+        """Whether any run succeeded or failed."""
+        return bool(self.succeeded or self.failed)
+
+    @property
     def success_rate(self) -> float | None:
         """The fraction of these runs that succeeded, or None if there were none."""
-        total = self.succeeded + self.failed
-        return self.succeeded / total if total else None
+        return self.succeeded / (self.succeeded + self.failed) if self.has_runs else None
+
+    def format_counts(self) -> str:
+        """Return a text such as `1,200 succeeded, 3 failed`. A count of 0 is omitted."""
+        counts = {"succeeded": self.succeeded, "failed": self.failed}
+        return ", ".join(f"{count:,} {verb}" for verb, count in counts.items() if count)
 
     def format_success_rate(self) -> str:
         """Return a text such as `99.9%`. It is rounded to `100%` or `0%` only if that is exact."""
@@ -109,9 +119,9 @@ class Activity:
 
     def describe(self) -> str:
         """Return a text such as `1,200 succeeded, 3 failed (99.8% success), typically 250 ms`."""
-        if self.success_rate is None:
+        if not self.has_runs:
             return "no runs"
-        text = f"{self.succeeded:,} succeeded, {self.failed:,} failed ({self.format_success_rate()} success)"
+        text = f"{self.format_counts()} ({self.format_success_rate()} success)"
         return f"{text}, typically {self.format_typical_duration()}" if self.succeeded else text
 
 
@@ -133,7 +143,7 @@ class RecentActivity:
         tallies = _tallies_by_handler(entries)
         self._by_handler = {handler: _handler_activity(tallies[handler], now_ms) for handler in tallies}
         self._without_runs = _handler_activity([], now_ms)
-        self.handlers = {name for name, found in self._by_handler.items() if found.day.success_rate is not None}
+        self.handlers = {name for name, found in self._by_handler.items() if found.day.has_runs}
 
     def of(self, handler: str) -> HandlerActivity:
         """Return the activity of any handler."""
@@ -159,10 +169,12 @@ def read_handler_history(store: BoundStore, handler: str, now_ms: int) -> Handle
         FindJobs("due", handler, min_ms=start_ms, max_ms=end_ms - 1, limit=0, count_limit=COUNT_LIMIT + 1)
         for start_ms, end_ms in pairwise([MIN_TIME_MS, *ends_ms])
     ]
-    requests: list[Request[Any]] = [_tally_query(now_ms), *due_queries]
-    entries, *found = store.send_requests(requests)
+    requests: list[Request[Any]] = [_tally_query(now_ms), ListEntries(EntryKind.HANDLER_PAUSES), *due_queries]
+    entries, pauses, *found = store.send_requests(requests)
     tallies = _tallies_by_handler(entries).get(handler, [])
     still_due = [JobCount.up_to(jobs.total, COUNT_LIMIT) for jobs in found]
+    if PausesByHandler(pauses).active_hold(now_ms):  # A pause of all jobs takes jobs out of the index.
+        still_due = [count._replace(capped=True) for count in still_due]
     backlog_at = dict(zip(ends_ms, _backlog(tallies, still_due, ends_ms), strict=True))
     backlogs = {period: [backlog_at[end_ms] for end_ms in _step_ends_ms(period, now_ms)] for period in (HOUR, DAY)}
     return HandlerHistory(_handler_activity(tallies, now_ms), backlogs)

@@ -1,0 +1,65 @@
+"""Tallies add up to the figures of the last hour and the last day."""
+
+import json
+from bisect import bisect
+
+import pytest
+
+from leaselib._formats.entries import Entry
+from leaselib._formats.tallies import BIN_ENDS_MS, BUCKET_MS, Tally, encode_tallies
+from leaselib._reports.activity import RecentActivity
+
+NOW = 6_000_005  # The last bucket of a half hour.
+
+
+def histogram(duration_ms, count=1):
+    return [0] * bisect(BIN_ENDS_MS, duration_ms) + [count]
+
+
+def activity_of(*tallies, other_text="{}"):
+    texts = [other_text, *(encode_tallies({"send": tally}) for tally in tallies)]
+    return RecentActivity([Entry("name", 0, text) for text in texts], NOW * BUCKET_MS).of("send")
+
+
+def test_periods_have_only_their_own_buckets():
+    ages = {-1: 1, 0: 2, 11: 4, 12: 8, 287: 16, 288: 32}
+    hour, day = activity_of(*(Tally(failures={NOW - age: count}) for age, count in ages.items()))
+    assert (hour.failed, day.failed) == (2 + 4, 2 + 4 + 8 + 16)
+    assert day.describe() == "30 failed (0% success)"
+
+
+def test_typical_duration_is_the_median_of_all_instances_within_the_period():
+    earlier = Tally({NOW - 12: histogram(5, 1_000), NOW - 11: histogram(2_000, 2)})
+    hour, day = activity_of(earlier, Tally({NOW: histogram(1)}), Tally({NOW: histogram(3_600_000)}))
+    assert (hour.format_typical_duration(), day.format_typical_duration()) == ("2.0 s", "5 ms")
+
+
+def test_typical_duration_is_within_about_ten_percent():
+    for duration_ms in (round(1.37**power) for power in range(12, 65)):
+        hour, _ = activity_of(Tally({NOW: histogram(duration_ms)}))
+        assert hour.typical_duration_s == pytest.approx(duration_ms / 1000, rel=0.13)
+
+
+@pytest.mark.parametrize(("succeeded", "failed", "text"), [(10**6, 1, "99.9%"), (1, 10**6, "0.1%"), (5, 0, "100%")])
+def test_rounding_hides_no_run(succeeded, failed, text):
+    hour, _ = activity_of(Tally({NOW: histogram(1, succeeded)}, {NOW: failed}))
+    assert hour.format_success_rate() == text
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        None,
+        {"successes": {NOW: []}},
+        {"successes": {NOW: [0, -1]}},
+        {"successes": {NOW: [0, 0.5]}},
+        {"successes": {NOW: [10**12, 1]}},
+        {"failures": {NOW: -1}},
+        {"failures": {"soon": 1}},
+        {"backlog": {NOW: "1"}},
+    ],
+)
+def test_malformed_entry_hides_no_other(fields):
+    text = json.dumps({"send": fields and {"successes": {}, "failures": {NOW: 7}, "backlog": {}} | fields})
+    hour, _ = activity_of(Tally(failures={NOW: 1}), other_text=text)
+    assert (hour.succeeded, hour.failed) == (0, 1)
