@@ -2,8 +2,8 @@
 
     python benchmarks/bench_starts.py [--stores sqlite redis postgres] [--rounds 3] [--requests 11]
 
-gunicorn serves each site with one worker, and the stores are local. leaselib runs the job in that worker, and Huey in
-its consumer. All options have their defaults.
+gunicorn serves each site with one worker, and the stores are local. leaselib runs the job in that process or in
+a dedicated worker, and Huey in its consumer. All options have their defaults.
 """
 
 from __future__ import annotations
@@ -21,18 +21,15 @@ import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 from http.client import HTTPConnection
-from pathlib import Path
 
 from harness.common import (
     BENCHMARKS,
-    PREVIOUS_VERSION,
     PROJECT,
     STORES,
     markdown_table,
     medians,
     number,
     positive,
-    release_source,
     require_packages,
     store_url,
     versions,
@@ -41,6 +38,7 @@ from harness.processes import Figures, empty_store
 
 KINDS = ("sqlite", "redis", "postgres")
 FRAMEWORKS = ("django", "flask")
+RUNNERS = ("web", "worker", "huey")
 PACKAGES = ("django", "flask-sqlalchemy", "gunicorn", "huey")
 REQUESTS = 11
 PAUSE_S = 0.2
@@ -73,8 +71,8 @@ def time_start_ms(port: int, pipe: int) -> float:
     return max(0, started_s - answered_s) * 1000  # A job can start before the response has arrived.
 
 
-def measure(kind: str, server: str, framework: str, library: str, source: Path, requests: int) -> Figures:
-    """Return the median milliseconds until a start, with the `leaselib` package that is in `source`."""
+def measure(kind: str, server: str, framework: str, runner: str, requests: int) -> Figures:
+    """Return the median milliseconds until a start in the web process, a dedicated worker or Huey's consumer."""
     with contextlib.ExitStack() as stack:
         url = stack.enter_context(empty_store(kind, server))
         path = f"{stack.enter_context(tempfile.TemporaryDirectory())}/starts"
@@ -84,15 +82,17 @@ def measure(kind: str, server: str, framework: str, library: str, source: Path, 
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         environment = {
             **os.environ,
-            "PYTHONPATH": str(source),
-            "BENCH_LIBRARY": library,
+            "PYTHONPATH": str(PROJECT),
+            "BENCH_RUNNER": runner,
             "BENCH_URL": url,
             "BENCH_PIPE": path,
         }
         site = f"harness.starts:{framework}_site()"
         gunicorn = ["gunicorn", "--log-level=warning", f"--bind=fd://{listener.fileno()}", site]
         stack.enter_context(running(gunicorn, environment, listener.fileno()))
-        if library == "huey":
+        if runner == "worker":
+            stack.enter_context(running(["harness.starts", framework], environment))
+        elif runner == "huey":
             stack.enter_context(running(["huey.bin.huey_consumer", "--quiet", "harness.starts.huey"], environment))
         request = partial(time_start_ms, listener.getsockname()[1], pipe)
         request()  # This one waits for the processes to start.
@@ -107,26 +107,20 @@ def format_cell(other_ms: float, own_ms: float) -> str:
 
 
 def starts_table(servers: Mapping[str, str], rounds: int, requests: int = REQUESTS) -> str:
-    with release_source(PREVIOUS_VERSION) as previous:
-        libraries = {"leaselib": PROJECT, PREVIOUS_VERSION: previous, "huey": PROJECT}
-        measurements = {}
-        for kind, server in servers.items():
-            for framework in FRAMEWORKS:
-                for library, source in libraries.items():
-                    if library != "huey" or kind != "postgres":
-                        arguments = (kind, server, framework, library, source, requests)
-                        measurements[kind, framework, library] = partial(measure, *arguments)
-        results = medians(measurements, rounds)
+    measurements = {
+        (kind, framework, runner): partial(measure, kind, server, framework, runner, requests)
+        for kind, server in servers.items()
+        for framework in FRAMEWORKS
+        for runner in RUNNERS
+    }
+    results = medians(measurements, rounds)
     rows = []
     for kind in servers:
         for framework in FRAMEWORKS:
-            ours = results[kind, framework, "leaselib"]["ms"]
-            row = [STORES[kind], framework.capitalize(), number(ours)]
-            for library in (PREVIOUS_VERSION, "huey"):
-                other = results.get((kind, framework, library))
-                row.append(format_cell(other["ms"], ours) if other else "not available")
-            rows.append(row)
-    heads = ["Store", "Framework", "leaselib (ms)", f"leaselib {PREVIOUS_VERSION} (ms)", "Huey (ms)"]
+            web_ms, worker_ms, huey_ms = (results[kind, framework, runner]["ms"] for runner in RUNNERS)
+            cells = [number(web_ms), number(worker_ms), format_cell(huey_ms, worker_ms)]
+            rows.append([STORES[kind], framework.capitalize(), *cells])
+    heads = ["Store", "Framework", "leaselib, web process (ms)", "leaselib, dedicated worker (ms)", "Huey (ms)"]
     return markdown_table(heads, rows, text_columns=2)
 
 

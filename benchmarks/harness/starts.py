@@ -1,18 +1,21 @@
 """The sites that `bench_starts.py` serves. Each view enqueues a job in a transaction, and the job reports its start.
 
-The environment names the library, the store's URL, and the pipe to which the job writes the time.
+The environment names what runs the job, the store's URL, and the pipe to which the job writes the time.
 """
 
 from __future__ import annotations
 
+import logging
 import os
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 URL = os.environ["BENCH_URL"]
-USES_HUEY = os.environ["BENCH_LIBRARY"] == "huey"
+USES_HUEY = os.environ["BENCH_RUNNER"] == "huey"
+RUNS_IN_WEB_PROCESS = os.environ["BENCH_RUNNER"] == "web"
 urlpatterns: list[Any] = []
 
 
@@ -23,10 +26,12 @@ def report_start() -> None:
 
 
 if USES_HUEY:
-    from huey import RedisHuey, SqliteHuey
+    from huey import PostgresHuey, RedisHuey, SqliteHuey
 
-    is_sqlite = URL.startswith("sqlite")
-    huey = SqliteHuey(filename=URL.removeprefix("sqlite:///"), fsync=True) if is_sqlite else RedisHuey(url=URL)
+    if URL.startswith("sqlite"):
+        huey = SqliteHuey(filename=URL.removeprefix("sqlite:///"), fsync=True)
+    else:
+        huey = PostgresHuey(dsn=URL) if URL.startswith("postgres") else RedisHuey(url=URL)
     huey_task = huey.task(name="report_start")(report_start)
 
 
@@ -41,7 +46,7 @@ def django_site() -> Callable[..., Any]:
         ALLOWED_HOSTS=["127.0.0.1"],
         DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
         INSTALLED_APPS=[] if USES_HUEY else ["leaselib.integrations.django"],
-        LEASELIB={"URL": URL},
+        LEASELIB={"URL": URL, "START": RUNS_IN_WEB_PROCESS},
         ROOT_URLCONF=__name__,
     )
     application = get_wsgi_application()
@@ -67,6 +72,8 @@ def flask_site() -> Callable[..., Any]:
 
     app = Flask(__name__)
     app.config.update(SQLALCHEMY_DATABASE_URI="sqlite://", LEASELIB_URL=URL)
+    if not RUNS_IN_WEB_PROCESS:
+        app.config["LEASELIB_START"] = False
     db = SQLAlchemy(app)
     if not USES_HUEY:
         from leaselib.integrations.flask import Jobs
@@ -91,3 +98,21 @@ def flask_site() -> Callable[..., Any]:
         return ""
 
     return app
+
+
+def run_worker(framework: str) -> None:
+    """Run the site's own worker command."""
+    logging.basicConfig(level=logging.WARNING)
+    if framework == "django":
+        from django.core.management import call_command
+
+        django_site()
+        call_command("leaselib", "worker")
+    else:
+        from flask.cli import FlaskGroup
+
+        FlaskGroup(create_app=flask_site).main(["leaselib", "worker"])
+
+
+if __name__ == "__main__":
+    run_worker(sys.argv[1])

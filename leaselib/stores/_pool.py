@@ -13,13 +13,15 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 
 from leaselib._leases.requests import AnyRequest, RawResponse, is_read
+from leaselib._util import clock
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Connection, Deadline
+from leaselib.stores._hints import HintOutbox
 
 MAX_IDLE_CONNECTIONS = 4
 MAX_PASSENGERS = 24
@@ -79,6 +81,7 @@ class ConnectionPool:
         self.max_idle = MAX_IDLE_CONNECTIONS
         self.idle: list[Connection] = []  # The last one is used next.
         self._last_working: Connection | None = None
+        self._hints = HintOutbox()
 
     def execute(
         self, connect: Callable[[], Connection], requests: Sequence[AnyRequest], timeout: float
@@ -100,13 +103,43 @@ class ConnectionPool:
         finally:
             self._sending.pop(call, None)
             self._wake_next()
+            if self._hints.waiting:
+                self._send_waiting_hints()
+
+    def send_hints(self, hints: Iterable[str]) -> bool:
+        """Send hints on an idle connection, without connecting or waiting. Otherwise, the next call to end sends them.
+
+        Return False if they are waiting although no call is in progress, because the pool has no open connection.
+        """
+        self._hints.waiting.extend(hints)
+        self._send_waiting_hints()
+        return bool(self._sending or self._waiting or not self._hints.waiting)
 
     def shrink(self, size: int) -> None:
         """Close idle connections until at most `size` remain."""
         while len(self.idle) > size:
             connection = self._take_idle(position=0)
             if connection is not None:
-                connection.close()
+                self._hints.close(connection)
+
+    def _send_waiting_hints(self) -> None:
+        """Borrow an idle connection for the hints, unless a call needs it."""
+        is_open = True
+        while is_open and self._hints.waiting and not self._waiting:  # More hints may have come meanwhile.
+            call = _Call((), 0)
+            try:
+                connection = self._take_idle() if self._start_sending(call) else None
+                if connection is None:
+                    return
+                try:
+                    is_open = self._hints.send(connection)
+                except BaseException:
+                    self._hints.close(connection)
+                    raise
+                self.idle.append(connection)
+            finally:
+                self._sending.pop(call, None)
+                self._wake_next()
 
     def _start_sending(self, call: _Call) -> bool:
         """Reserve a connection for a call, and return whether one was free."""
@@ -185,15 +218,18 @@ class ConnectionPool:
         if connection is None:
             connection = connect()
         try:
+            self._hints.prepare_for_call(connection, deadline)
+            began_ms = clock.SYSTEM.boot_ms()
             responses = connection.execute(requests, deadline.left())
         except BaseException:
-            connection.close()  # An interrupted connection may still have a response pending.
+            self._hints.close(connection)  # An interrupted connection may still have a response pending.
             raise
         # The next call gets the connection that worked most recently, even if it has broken and must reconnect. The
         # other idle connections may have failed to connect, and the server may still refuse additional ones. After a
         # failover, they may still lead to the old server, so trying each in turn would fail one call per connection.
         if responses and not isinstance(responses[0], StoreError):
             self._last_working = connection
+            self._hints.last_call_ms = clock.SYSTEM.boot_ms() - began_ms
         if connection is self._last_working:
             self.idle.append(connection)
         else:

@@ -53,6 +53,8 @@ class Session:
         self.target = target
         self._pid = os.getpid()
         self._set_role_sql = ""
+        self._unanswered = 0  # The statements of `send_statement` whose outcome has not been read.
+        self._has_statement_failed = False
         self._pgconn = pq.PGconn.connect_start(make_conninfo("", **{**target, **login}).encode())
         # The handler must not refer to self: a reference cycle would keep an abandoned session open.
         sources: list[str] = []
@@ -115,6 +117,50 @@ class Session:
             raise server_error(sqlstate, message)
         columns = range(result.nfields)
         return [[_decode(result.get_value(row, column)) for column in columns] for row in range(result.ntuples)]
+
+    def is_pooled(self, deadline: Deadline) -> bool:
+        """Return whether the session leads through a pooler, which reports a process ID of its own to the client."""
+        return self.query("SELECT pg_backend_pid()", deadline) != [[str(self._pgconn.backend_pid)]]
+
+    def send_statement(self, sql: str, *parameters: str) -> None:
+        """Send a statement as its own transaction, without waiting. Call `read_outcome` for each before `query`."""
+        if not self._unanswered:
+            if not self.is_usable():
+                raise OperationalError("The server has closed the connection.")
+            self._pgconn.enter_pipeline_mode()
+        self._pgconn.send_query_params(sql.encode(), [parameter.encode() for parameter in parameters])
+        self._pgconn.pipeline_sync()
+        self._unanswered += 1
+
+    def read_outcome(self, wait_s: float) -> bool | None:
+        """Return whether the oldest unanswered statement has committed, or None if the server has not said so yet."""
+        while True:
+            while self._pgconn.is_busy():
+                self._pgconn.flush()
+                if not self._wait_for_socket(EVENT_READ, wait_s):
+                    return None
+                self._pgconn.consume_input()
+            if self._pgconn.status != pq.ConnStatus.OK:
+                raise OperationalError("The server has closed the connection.")
+            result = self._pgconn.get_result()
+            if result is None:
+                continue
+            if result.status == pq.ExecStatus.PIPELINE_SYNC:
+                break
+            self._has_statement_failed |= result.status == pq.ExecStatus.FATAL_ERROR
+        self._unanswered -= 1
+        if not self._unanswered:
+            self._pgconn.exit_pipeline_mode()
+        has_failed, self._has_statement_failed = self._has_statement_failed, False
+        return not has_failed
+
+    def read_notification(self, wait_s: float) -> bytes | None:
+        """Return the payload of the next notification, or None if none has arrived in time."""
+        notification = self._pgconn.notifies()
+        if notification is None and self._wait_for_socket(EVENT_READ, wait_s):
+            self._pgconn.consume_input()
+            notification = self._pgconn.notifies()
+        return None if notification is None else notification.extra
 
     def _complete_handshake(self, deadline: Deadline) -> None:
         state: int = pq.PollingStatus.WRITING

@@ -7,7 +7,7 @@ The lease rules run on the server as one Lua script (`lua/`). A batch of request
     _transport    sends each call to its node and follows redirects
 
 The script keeps the job indexes too. `_indexes` searches, repairs and rebuilds them.
-`_reclaim` makes room on a full server.
+`_reclaim` makes room on a full server. `_hints` tells dedicated workers about new jobs.
 
 `leaselib check` reads the settings (`_diagnostics`, `_permissions`), looks for jobs that the indexes lack
 (`_indexes.other_scheme`), and runs a job (`_trial`).

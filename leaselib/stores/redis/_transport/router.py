@@ -74,6 +74,10 @@ class Router:
             raise reply
         return int(reply)
 
+    def first_connection(self) -> NodeConnection | None:
+        """Return one of the open connections, which stays the same until the next `send`."""
+        return next(iter(self._connections.values()), None)
+
     def discard(self, node: Node) -> None:
         """Close the connection to a failed node, so that the next command rediscovers its server."""
         self.topology.report_failure(node)

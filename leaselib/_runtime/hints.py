@@ -1,0 +1,40 @@
+"""The text of a hint, which tells the dedicated workers that the web request which has stored a job has ended.
+
+A worker then does what the web process does for itself: it ends the slot's default jitter, and polls. That is all that
+a hint can do. The job comes from the store and passes every check, so no text starts a job that is not due.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from leaselib.stores._hints import MAX_MESSAGE_BYTES
+
+
+class Hint(NamedTuple):
+    """A one-off that can start now."""
+
+    handler: str
+    job: str
+    slot_ms: int
+
+    def encode(self) -> str:
+        """Return one line of ASCII, which a database of any encoding accepts."""
+        return json.dumps(self, separators=(",", ":"))
+
+
+def decode_hints(message: bytes) -> list[Hint]:
+    """Return the hints in a message. Ignore all other text, because any program can write to the channel."""
+    if len(message) > MAX_MESSAGE_BYTES:
+        return []
+    hints = []
+    for line in message.splitlines():
+        try:
+            fields = json.loads(line)
+        except ValueError, RecursionError:
+            continue
+        match fields:
+            case [str(handler), str(job), int(slot_ms)]:
+                hints.append(Hint(handler, job, slot_ms))
+    return hints

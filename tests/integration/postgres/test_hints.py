@@ -1,0 +1,75 @@
+"""Hints leave no LISTEN on a pooler, take no scarce connection, and never hold up the notification queue."""
+
+import logging
+from contextlib import closing
+
+import pytest
+
+from leaselib import PostgresStore, StoreError
+from leaselib._runtime.hints import Hint
+from leaselib.stores import _hints
+from leaselib.stores._connection import Deadline
+from tests.support.hints import dedicated_worker, enqueue_in_request, web_process
+from tests.support.postgres_servers import pgbouncer
+from tests.support.waiting import until
+
+LISTENERS = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"
+
+
+@pytest.mark.release
+def test_worker_behind_pgbouncer_polls_and_leaves_no_listen(server, caplog):
+    caplog.set_level(logging.INFO, "leaselib")
+    with pgbouncer(server) as bouncer, web_process(bouncer.url()) as web:
+        with dedicated_worker(bouncer.url()) as worker:
+            until(lambda: "is a connection pooler" in caplog.text)
+            name = enqueue_in_request(web)
+            until(lambda: worker.ran == [name])
+        with dedicated_worker(server.url()) as worker:
+            worker.assert_prompt(web)
+
+
+@pytest.mark.slow
+def test_listener_refuses_a_pooler(server, make_store):
+    with pgbouncer(server) as bouncer, closing(make_store(bouncer.url())._open_hint_listener()) as listener:
+        with pytest.raises(StoreError, match="is a connection pooler"):
+            listener.subscribe(Deadline(10))
+        assert listener._session.query("SELECT pg_listening_channels()", Deadline(10)) == []
+
+
+@pytest.mark.parametrize(("limit", "listens"), [(3, False), (4, True)])
+def test_listener_leaves_the_connections_that_an_instance_needs(server, role, limit, listens):
+    server.sql(f"ALTER ROLE {role} CONNECTION LIMIT {limit}")
+    with closing(PostgresStore(server.url(role), max_connections=1)._open_hint_listener()) as listener:
+        if listens:
+            listener.subscribe(Deadline(10))
+            assert listener.receive(0) is None
+        else:
+            with pytest.raises(StoreError, match="too few free connections"):
+                listener.subscribe(Deadline(10))
+
+
+@pytest.mark.release
+def test_sender_ends_a_frozen_listener_that_holds_up_the_queue(server, admin, monkeypatch):
+    monkeypatch.setattr(_hints, "MIN_REPLY_MS", 60_000)
+    with web_process(server.url()) as web, closing(web.store._open_hint_listener()) as listener:
+        listener.subscribe(Deadline(10))
+
+        def has_ended():
+            for _ in range(100):
+                web.store._send_hints([Hint("mail", "x" * 7_000, 0).encode()])
+                web.store.ping()
+            return admin.execute(LISTENERS).fetchone() == (0,)
+
+        assert admin.execute(LISTENERS).fetchone() == (1,)
+        until(has_ended)
+        assert admin.execute("SELECT pg_notification_queue_usage()").fetchone() == (0,)
+
+
+def test_namespaces_have_their_own_hints(server):
+    with web_process(server.url()) as web, web_process(server.url(namespace="other")) as other:
+        with closing(web.store._open_hint_listener()) as listener:
+            listener.subscribe(Deadline(10))
+            enqueue_in_request(other)
+            other.store.ping()
+            name = enqueue_in_request(web)
+            assert name.encode() in until(lambda: listener.receive(1))
