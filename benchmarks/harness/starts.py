@@ -102,7 +102,7 @@ def flask_site() -> Callable[..., Any]:
 
 def run_worker(framework: str) -> None:
     """Run the site's own worker command."""
-    logging.basicConfig(level=logging.WARNING)
+    logging.disable(logging.INFO)
     if framework == "django":
         from django.core.management import call_command
 

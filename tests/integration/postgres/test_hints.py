@@ -66,10 +66,13 @@ def test_sender_ends_a_frozen_listener_that_holds_up_the_queue(server, admin, mo
 
 
 def test_namespaces_have_their_own_hints(server):
-    with web_process(server.url()) as web, web_process(server.url(namespace="other")) as other:
-        with closing(web.store._open_hint_listener()) as listener:
-            listener.subscribe(Deadline(10))
-            enqueue_in_request(other)
-            other.store.ping()
-            name = enqueue_in_request(web)
-            assert name.encode() in until(lambda: listener.receive(1))
+    with (
+        web_process(server.url()) as web,
+        web_process(server.url(namespace="other")) as other,
+        closing(web.store._open_hint_listener()) as listener,
+    ):
+        listener.subscribe(Deadline(10))
+        enqueue_in_request(other)
+        other.store.ping()
+        name = enqueue_in_request(web)
+        assert name.encode() in until(lambda: listener.receive(1))

@@ -52,13 +52,16 @@ def test_worker_without_channels_polls_and_says_so_once(primary, caplog):
 
 def test_databases_have_their_own_hints(primary):
     address = f"redis://127.0.0.1:{primary.port}"
-    with web_process(f"{address}/1") as web, web_process(f"{address}/2") as other:
-        with closing(web.store._open_hint_listener()) as listener:
-            listener.subscribe(Deadline(10))
-            enqueue_in_request(other)
-            other.store.ping()
-            name = enqueue_in_request(web)
-            assert name.encode() in listener.receive(10)
+    with (
+        web_process(f"{address}/1") as web,
+        web_process(f"{address}/2") as other,
+        closing(web.store._open_hint_listener()) as listener,
+    ):
+        listener.subscribe(Deadline(10))
+        enqueue_in_request(other)
+        other.store.ping()
+        name = enqueue_in_request(web)
+        assert name.encode() in listener.receive(10)
 
 
 @pytest.mark.release
