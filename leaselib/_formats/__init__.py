@@ -9,6 +9,7 @@
 | `tallies` | How many runs of each handler an instance has ended, and when |
 | `checkpoints`, `diagnostics` | A run's checkpoint, result, traceback and log records |
 | `argument_types` | The arguments that JSON lacks |
+| `hints` | Nothing: a hint only passes through the store, from a web process to the dedicated workers |
 
 Instances of different releases share these formats, so JSON keys and array orders must never change. The formats of a
 job's record and of a run are in `_leases`, and that of an export is in `_transfer`.

@@ -5,16 +5,15 @@ from __future__ import annotations
 import threading
 from contextlib import closing, suppress
 
+from leaselib._formats.hints import Hint, decode_hints
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
-from leaselib._runtime.hints import Hint, decode_hints
 from leaselib._runtime.interface import Application
 from leaselib._runtime.launcher import ProcessLauncher
 from leaselib._util import clock, threads
 from leaselib._util.logs import get_logger
 from leaselib._util.patience import Patience
 from leaselib.errors import StoreError
-from leaselib.stores._connection import Deadline
-from leaselib.stores._hints import FIRST_PAUSE_MS, MAX_PAUSE_MS, HintListener
+from leaselib.stores import Deadline, HintListener
 
 RECEIVE_S = 0.1
 """The longest wait for a message, after which the thread checks whether it must end."""
@@ -23,6 +22,8 @@ CHECK_INTERVAL_MS = 30_000
 POLL_GAP_S = 0.01
 """The least time between two polls that hints cause. The hints that arrive meanwhile share the next poll."""
 MAX_MESSAGES_PER_POLL = 200
+FIRST_RETRY_MS = 1_000
+MAX_RETRY_MS = 60_000
 
 _log = get_logger("leaselib.engine")
 
@@ -37,13 +38,14 @@ class HintThread:
         self._min_interval_ms = application.poll_interval_ms or 0
         self._thread: threading.Thread | None = None
         self._is_stopped = threading.Event()
-        self._retry_delay_ms = FIRST_PAUSE_MS
+        self._retry_delay_ms = FIRST_RETRY_MS
         self._has_reported = False
 
     def start_if_useful(self) -> None:
         """Start the thread once the instance runs and has a handler. If no thread is available, a later call tries."""
-        is_useful = self._handlers and self._launcher.runtime is not None and self._launcher.store._has_hints
-        if is_useful and self._thread is None:
+        if self._thread is not None or self._launcher.runtime is None:
+            return
+        if self._handlers and self._launcher.store._bind().has_hints:
             with suppress(RuntimeError):
                 self._thread = threads.spawn("hints", self._run)
 
@@ -60,7 +62,7 @@ class HintThread:
     def _run(self) -> None:
         while not self._is_stopped.is_set():
             try:
-                with closing(self._launcher.store._open_hint_listener()) as listener:
+                with closing(self._launcher.store._bind().open_hint_listener()) as listener:
                     self._listen(listener)
             except StoreError as error:
                 if not self._has_reported:  # Log only at INFO, because the instance's other requests report an outage.
@@ -69,7 +71,7 @@ class HintThread:
             except Exception:  # noqa: BLE001
                 _log.exception("Internal error while listening for the jobs of web requests; continuing.")
             self._is_stopped.wait(max(self._retry_delay_ms, self._min_interval_ms) / 1000)
-            self._retry_delay_ms = min(2 * self._retry_delay_ms, MAX_PAUSE_MS)
+            self._retry_delay_ms = min(2 * self._retry_delay_ms, MAX_RETRY_MS)
 
     def _listen(self, listener: HintListener) -> None:
         check_ms = 0
@@ -77,7 +79,7 @@ class HintThread:
             if clock.SYSTEM.boot_ms() >= check_ms:
                 with Patience():
                     listener.subscribe(Deadline(REQUEST_TIMEOUT_S))
-                self._retry_delay_ms, self._has_reported = FIRST_PAUSE_MS, False
+                self._retry_delay_ms, self._has_reported = FIRST_RETRY_MS, False
                 check_ms = clock.SYSTEM.boot_ms() + max(CHECK_INTERVAL_MS, self._min_interval_ms)
             if messages := _receive_messages(listener):
                 self._apply([hint for message in messages for hint in decode_hints(message)])

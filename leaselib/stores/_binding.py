@@ -15,6 +15,7 @@ from leaselib._leases.views import Run
 from leaselib._operations.storage import BoundStore
 from leaselib.errors import StoreError
 from leaselib.stores._finding import Finding, Usage
+from leaselib.stores._hints import HintListener
 from leaselib.stores._validation import check_slot
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Binding(BoundStore):
-    """Implements `BoundStore`, and adds the checks of a store's health, which `Store` documents."""
+    """Implements `BoundStore`, and adds hints and the checks of a store's health, which `Store` documents."""
 
     def __init__(self, store: Store, timeout: float, connection: Any) -> None:
         self.client = store._client
@@ -97,6 +98,18 @@ class Binding(BoundStore):
 
     def wait_for_reruns(self, seconds: float) -> None:
         self._store._wait_for_reruns(seconds)
+
+    # Hints
+
+    @property
+    def has_hints(self) -> bool:
+        return self._store._has_hints
+
+    def send_hints(self, hints: Iterable[str]) -> None:
+        self._store._send_hints(hints)
+
+    def open_hint_listener(self) -> HintListener:
+        return self._store._open_hint_listener()
 
     # Checks of the store's health
 

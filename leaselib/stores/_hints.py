@@ -1,6 +1,6 @@
 """Send hints without waiting for the store, and define what a store needs in order to carry them.
 
-A *hint* is a line of text that tells the dedicated workers about a job which can start now. `_runtime.hints` writes and
+A *hint* is a line of text that tells the dedicated workers about a job which can start now. `_formats.hints` writes and
 reads that text. A hint may be lost, because the workers also poll.
 
 A web process sends hints on an idle connection of its pool, and does not wait for the server's reply. The connection's
@@ -15,12 +15,11 @@ from contextlib import suppress
 from enum import Enum, auto
 from typing import Protocol, runtime_checkable
 
+from leaselib._formats.hints import MAX_MESSAGE_BYTES
 from leaselib._util import clock
 from leaselib._util.batching import batched_by_bytes
 from leaselib.stores._connection import Connection, Deadline
 
-MAX_MESSAGE_BYTES = 7_900
-"""A message has one hint in each line. PostgreSQL refuses a message of 8,000 bytes."""
 MAX_WAITING_HINTS = 200
 MIN_REPLY_MS = 100
 """How long a reply may take, in addition to twice the duration of the pool's last call."""

@@ -1,12 +1,14 @@
 """Hints leave no LISTEN on a pooler, take no scarce connection, and never hold up the notification queue."""
 
 import logging
+import subprocess
+import sys
 from contextlib import closing
 
 import pytest
 
 from leaselib import PostgresStore, StoreError
-from leaselib._runtime.hints import Hint
+from leaselib._formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
 from leaselib.stores._connection import Deadline
 from tests.support.hints import dedicated_worker, enqueue_in_request, web_process
@@ -76,3 +78,50 @@ def test_namespaces_have_their_own_hints(server):
         other.store.ping()
         name = enqueue_in_request(web)
         assert name.encode() in until(lambda: listener.receive(1))
+
+
+DJANGO_SITE = """
+import sys
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.db import transaction
+
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "postgres", "HOST": "127.0.0.1"}
+settings.configure(
+    ALLOWED_HOSTS=["testserver"],
+    DATABASES={"default": {**database, "PORT": sys.argv[1], "ATOMIC_REQUESTS": True}},
+    INSTALLED_APPS=["leaselib.integrations.django"],
+    LEASELIB={"DATABASE": "default", "START": False},
+    ROOT_URLCONF=__name__,
+    TASKS={"default": {"BACKEND": "leaselib.integrations.django.backend.TaskBackend"}},
+)
+application = get_wsgi_application()
+from wsgiref.util import setup_testing_defaults
+from django.http import HttpResponse
+from django.tasks import task
+from django.urls import path
+from leaselib.integrations.django import scheduler
+
+@task
+def mail(): ...
+
+def view(request, status):
+    mail.enqueue()
+    transaction.set_rollback(status == 400)
+    return HttpResponse(status=status)
+
+urlpatterns = [path("<int:status>", view)]
+for status in (400, 200):
+    environ = {"PATH_INFO": f"/{status}", "HTTP_HOST": "testserver"}
+    setup_testing_defaults(environ)
+    application(environ, lambda *_: None).close()
+print(*(job.name for job in scheduler.find_jobs()))
+"""
+
+
+@pytest.mark.release
+def test_django_task_that_is_a_last_write_gets_a_hint_unless_it_is_rolled_back(server, store):
+    with closing(store._open_hint_listener()) as listener:
+        listener.subscribe(Deadline(10))
+        (name,) = subprocess.check_output([sys.executable, "-c", DJANGO_SITE, str(server.port)], text=True).split()
+        assert [hint.job for hint in decode_hints(listener.receive(10))] == [name]

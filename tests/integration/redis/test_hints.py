@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from leaselib import StoreError
-from leaselib._runtime.hints import Hint
+from leaselib._formats.hints import Hint
 from leaselib.stores import _hints
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._errors import ACL_RULES

@@ -9,7 +9,8 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from leaselib.stores._hints import MAX_MESSAGE_BYTES
+MAX_MESSAGE_BYTES = 7_900
+"""A message has one hint in each line. PostgreSQL refuses a message of 8,000 bytes."""
 
 
 class Hint(NamedTuple):
