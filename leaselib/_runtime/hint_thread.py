@@ -7,13 +7,13 @@ from contextlib import closing, suppress
 
 from leaselib._formats.hints import Hint, decode_hints
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
+from leaselib._operations.hint_listener import HintListener
 from leaselib._runtime.interface import Application
 from leaselib._runtime.launcher import ProcessLauncher
 from leaselib._util import clock, threads
 from leaselib._util.logs import get_logger
 from leaselib._util.patience import Patience
 from leaselib.errors import StoreError
-from leaselib.stores import Deadline, HintListener
 
 RECEIVE_S = 0.1
 """The longest wait for a message, after which the thread checks whether it must end."""
@@ -78,7 +78,7 @@ class HintThread:
         while not self._is_stopped.is_set():
             if clock.SYSTEM.boot_ms() >= check_ms:
                 with Patience():
-                    listener.subscribe(Deadline(REQUEST_TIMEOUT_S))
+                    listener.subscribe(REQUEST_TIMEOUT_S)
                 self._retry_delay_ms, self._has_reported = FIRST_RETRY_MS, False
                 check_ms = clock.SYSTEM.boot_ms() + max(CHECK_INTERVAL_MS, self._min_interval_ms)
             if messages := _receive_messages(listener):

@@ -12,10 +12,10 @@ from leaselib._hosts.commit_callbacks import Database
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import GetJobStates, GetRun, Ping, Request
 from leaselib._leases.views import Run
+from leaselib._operations.hint_listener import HintListener
 from leaselib._operations.storage import BoundStore
 from leaselib.errors import StoreError
 from leaselib.stores._finding import Finding, Usage
-from leaselib.stores._hints import HintListener
 from leaselib.stores._validation import check_slot
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Send hints without waiting for the store, and define what a store needs in order to carry them.
+"""Send hints without waiting for the store, and define what a connection needs in order to carry them.
 
 A *hint* is a line of text that tells the dedicated workers about a job which can start now. `_formats.hints` writes and
 reads that text. A hint may be lost, because the workers also poll.
@@ -45,19 +45,6 @@ class HintConnection(Connection, Protocol):
 
     def read_hint_reply(self, wait_s: float, /) -> Reply:
         """Read the reply to the oldest unanswered message."""
-
-
-class HintListener(Protocol):
-    """A connection that receives a namespace's hints. Its methods raise StoreError, after which it must be closed."""
-
-    def subscribe(self, deadline: Deadline, /) -> None:
-        """Connect and subscribe. If that has been done, check that the subscription still works."""
-
-    def receive(self, wait_s: float, /) -> bytes | None:
-        """Return the next message, which any program may have sent, or None if none has arrived in time."""
-
-    def close(self) -> None:
-        """Disconnect."""
 
 
 class HintOutbox:

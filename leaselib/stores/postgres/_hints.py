@@ -53,7 +53,8 @@ class PostgresListener:
         self._connector = connector
         self._session: Session | None = None
 
-    def subscribe(self, deadline: Deadline) -> None:
+    def subscribe(self, timeout: float) -> None:
+        deadline = Deadline(timeout)
         with self._translating_errors():
             if self._session is None:
                 self._session = self._connector.connect(deadline)

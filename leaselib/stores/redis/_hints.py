@@ -41,7 +41,8 @@ class RedisListener:
         self._connection: NodeConnection | None = None
         self._messages: deque[bytes] = deque()
 
-    def subscribe(self, deadline: Deadline) -> None:
+    def subscribe(self, timeout: float) -> None:
+        deadline = Deadline(timeout)
         with self._translating_errors():
             if self._connection is None:
                 self._connection = self._topology.connect(self._topology.slot_map(deadline)[0], deadline)

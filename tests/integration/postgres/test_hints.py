@@ -34,7 +34,7 @@ def test_worker_behind_pgbouncer_polls_and_leaves_no_listen(server, caplog):
 def test_listener_refuses_a_pooler(server, make_store):
     with pgbouncer(server) as bouncer, closing(make_store(bouncer.url())._open_hint_listener()) as listener:
         with pytest.raises(StoreError, match="is a connection pooler"):
-            listener.subscribe(Deadline(10))
+            listener.subscribe(10)
         assert listener._session.query("SELECT pg_listening_channels()", Deadline(10)) == []
 
 
@@ -43,18 +43,18 @@ def test_listener_leaves_the_connections_that_an_instance_needs(server, role, li
     server.sql(f"ALTER ROLE {role} CONNECTION LIMIT {limit}")
     with closing(PostgresStore(server.url(role), max_connections=1)._open_hint_listener()) as listener:
         if listens:
-            listener.subscribe(Deadline(10))
+            listener.subscribe(10)
             assert listener.receive(0) is None
         else:
             with pytest.raises(StoreError, match="too few free connections"):
-                listener.subscribe(Deadline(10))
+                listener.subscribe(10)
 
 
 @pytest.mark.release
 def test_sender_ends_a_frozen_listener_that_holds_up_the_queue(server, admin, monkeypatch):
     monkeypatch.setattr(_hints, "MIN_REPLY_MS", 60_000)
     with web_process(server.url()) as web, closing(web.store._open_hint_listener()) as listener:
-        listener.subscribe(Deadline(10))
+        listener.subscribe(10)
 
         def has_ended():
             for _ in range(100):
@@ -73,7 +73,7 @@ def test_namespaces_have_their_own_hints(server):
         web_process(server.url(namespace="other")) as other,
         closing(web.store._open_hint_listener()) as listener,
     ):
-        listener.subscribe(Deadline(10))
+        listener.subscribe(10)
         enqueue_in_request(other)
         other.store.ping()
         name = enqueue_in_request(web)
@@ -122,6 +122,6 @@ print(*(job.name for job in scheduler.find_jobs()))
 @pytest.mark.release
 def test_django_task_that_is_a_last_write_gets_a_hint_unless_it_is_rolled_back(server, store):
     with closing(store._open_hint_listener()) as listener:
-        listener.subscribe(Deadline(10))
+        listener.subscribe(10)
         (name,) = subprocess.check_output([sys.executable, "-c", DJANGO_SITE, str(server.port)], text=True).split()
         assert [hint.job for hint in decode_hints(listener.receive(10))] == [name]

@@ -8,7 +8,6 @@ import pytest
 from leaselib import StoreError
 from leaselib._formats.hints import Hint
 from leaselib.stores import _hints
-from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._errors import ACL_RULES
 from leaselib.stores.redis._hints import HINT_ACL_RULES
 from tests.support.hints import RARE_POLLS, dedicated_worker, enqueue_in_request, web_process
@@ -20,10 +19,10 @@ from tests.support.waiting import until
 def test_acl_rules_permit_hints(server):
     url = create_user(server, acl=f"resetchannels {ACL_RULES} {HINT_ACL_RULES}")
     with web_process(url) as web, closing(web.store._open_hint_listener()) as listener:
-        listener.subscribe(Deadline(10))
+        listener.subscribe(10)
         name = enqueue_in_request(web)
         web.store.ping()
-        listener.subscribe(Deadline(10))  # A check of the subscription loses no message.
+        listener.subscribe(10)  # A check of the subscription loses no message.
         assert name.encode() in listener.receive(0)
 
 
@@ -36,7 +35,7 @@ def test_user_without_channels_keeps_its_connection(primary, rules):
             assert web.view(enqueue_in_request(web)) is not None
         assert primary.client().info()["total_connections_received"] <= connections + 1  # That of `client`.
         with pytest.raises(StoreError, match=r"&leaselib:\* \+publish \+subscribe"):
-            listener.subscribe(Deadline(10))
+            listener.subscribe(10)
 
 
 @pytest.mark.release
@@ -57,7 +56,7 @@ def test_databases_have_their_own_hints(primary):
         web_process(f"{address}/2") as other,
         closing(web.store._open_hint_listener()) as listener,
     ):
-        listener.subscribe(Deadline(10))
+        listener.subscribe(10)
         enqueue_in_request(other)
         other.store.ping()
         name = enqueue_in_request(web)
@@ -88,7 +87,7 @@ def test_hints_follow_a_sentinel_failover(primary):
 def test_server_drops_a_frozen_listener_while_calls_succeed(primary, monkeypatch):
     monkeypatch.setattr(_hints, "MIN_REPLY_MS", 60_000)
     with web_process(primary.url()) as web, closing(web.store._open_hint_listener()) as listener:
-        listener.subscribe(Deadline(10))
+        listener.subscribe(10)
 
         def has_dropped():
             for _ in range(1_000):
