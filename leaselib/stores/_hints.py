@@ -58,7 +58,7 @@ class HintOutbox:
     def __init__(self) -> None:
         self.waiting: deque[str] = deque(maxlen=MAX_WAITING_HINTS)
         self.last_call_ms = 0
-        self._reply_deadlines: dict[Connection, deque[int]] = {}  # On the boot clock, oldest first.
+        self._reply_deadlines: dict[int, deque[int]] = {}  # By `id`, as a custom connection may be unhashable.
         self._paused_until_ms = 0
         self._next_pause_ms = FIRST_PAUSE_MS
 
@@ -78,24 +78,24 @@ class HintOutbox:
                 self.waiting.extend(hints)
                 return False
             deadline_ms = clock.SYSTEM.boot_ms() + MIN_REPLY_MS + 2 * self.last_call_ms
-            self._reply_deadlines.setdefault(connection, deque()).append(deadline_ms)
+            self._reply_deadlines.setdefault(id(connection), deque()).append(deadline_ms)
         return True
 
     def prepare_for_call(self, connection: Connection, deadline: Deadline) -> None:
         """Read a connection's outstanding replies. If one is overdue, close the connection, so that it reconnects."""
-        if connection in self._reply_deadlines:
+        if id(connection) in self._reply_deadlines:
             self._read_replies(connection, wait_s=deadline.left() / 2)
-            if connection in self._reply_deadlines:
+            if id(connection) in self._reply_deadlines:
                 self.close(connection)
 
     def close(self, connection: Connection) -> None:
         """Close a connection, and forget its messages."""
-        self._reply_deadlines.pop(connection, None)
+        self._reply_deadlines.pop(id(connection), None)
         connection.close()
 
     def _read_replies(self, connection: Connection, wait_s: float) -> None:
         """Read the replies that arrive within `wait_s` each, and before their deadlines."""
-        while deadlines := self._reply_deadlines.get(connection):
+        while deadlines := self._reply_deadlines.get(id(connection)):
             assert isinstance(connection, HintConnection)
             left_s = max(0, clock.SYSTEM.seconds_until(deadlines[0]))
             reply = connection.read_hint_reply(min(wait_s, left_s))
@@ -108,7 +108,7 @@ class HintOutbox:
                 self._pause(since_ms=deadline_ms)  # The failure may be noticed only hours later.
             if reply in (Reply.PENDING, Reply.LOST):
                 self.close(connection)
-        self._reply_deadlines.pop(connection, None)
+        self._reply_deadlines.pop(id(connection), None)
 
     def _pause(self, since_ms: int) -> None:
         self._paused_until_ms = since_ms + self._next_pause_ms
