@@ -1,11 +1,13 @@
 """What Django documents for a task backend. `test_django_tasks.py` runs this in its own process."""
 
 import asyncio
+import json
 import logging
 import pickle
 import sys
 import threading
 from datetime import UTC, datetime, timedelta
+from types import MappingProxyType
 from unittest import mock
 
 import django
@@ -17,6 +19,8 @@ from django.tasks import default_task_backend, signals, task, task_backends
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.test import override_settings
 from django.utils import timezone
+from django.utils.datastructures import MultiValueDict
+from django.utils.json import normalize_json
 
 from leaselib import ConfigurationError, StoreError
 from leaselib._runtime.notifications.listeners import Listeners
@@ -148,6 +152,22 @@ def test_result_before_and_after_the_run(simulation):
 def test_large_argument_and_return_value(simulation):
     text = "x" * 60_000
     assert after(simulation, echo.enqueue(text)).return_value == [[text], {}]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [(1, [b"a", range(2)]), {b"key": 1, 2: None}, MappingProxyType({"a": (1.5,)}), MultiValueDict({"a": [1, 2]})],
+)
+def test_arguments_are_converted_as_by_django(simulation, value):
+    expected = [json.loads(json.dumps(normalize_json(value)))]
+    assert after(simulation, echo.enqueue(value)).return_value == [expected, {}]
+
+
+def test_result_without_errors_takes_one_round_trip(simulation):
+    result = after(simulation, echo.enqueue())
+    with mock.patch.object(scheduler.store, "send_batch", wraps=scheduler.store.send_batch) as send_batch:
+        assert echo.get_result(result.id).attempts == 1
+    assert send_batch.call_count == 1
 
 
 def test_async_task_gets_its_context(simulation):

@@ -21,7 +21,7 @@ from django.tasks.base import DEFAULT_TASK_PRIORITY
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 
-from leaselib import ConfigurationError, Event, RunContext, StoreError
+from leaselib import ConfigurationError, Event, Run, RunContext, StoreError
 from leaselib._formats.checkpoints import encode_result_or_raise
 from leaselib._job_rules import generated_names
 from leaselib._leases.records import RunRecord
@@ -33,7 +33,7 @@ from leaselib.integrations.django import scheduler
 from leaselib.integrations.django._discovery import warn_if_task_is_late
 from leaselib.integrations.django._tasks import results
 from leaselib.integrations.django._tasks.options import BackendOptions
-from leaselib.integrations.django._tasks.results import Call
+from leaselib.integrations.django._tasks.results import Call, History
 
 _MAX_LISTED_RUNS = 1_000
 _django_logger = logging.getLogger("django.tasks")
@@ -76,11 +76,11 @@ class TaskHandler:
             enqueued_at=results.to_aware(timezone.now()),
         )
         job = scheduler.enqueue(self.name, kwargs=call, at=task.run_after and results.to_aware(task.run_after))
-        result = results.build(task, self.name, job, call, TaskResultStatus.READY)
+        result = results.build(task, self.name, job, call, TaskResultStatus.READY, History())
         signals.task_enqueued.send(type(task.get_backend()), task_result=result)
         return result
 
-    def read(self, name: str) -> tuple[TaskResult, RunRecord | None] | None:
+    def read(self, name: str) -> tuple[TaskResult, Run | None] | None:
         """Return a job's result and its last run, or None if this handler has no such job."""
         job = scheduler.view(name)
         if job is not None and job.error is not None:
@@ -88,8 +88,11 @@ class TaskHandler:
         if job is None or job.handler != self.name or job.removed:
             return None
         call = cast("Call", job.kwargs)
-        records = _read_runs(name, before_ms=to_ms(job.last.slot) + 1) if job.last else []
-        return results.of_job(self._task_of(call), self.name, job, call, records), records[-1] if records else None
+        history = History.of_view(job)
+        if history is None:
+            assert job.last is not None
+            history = History.of_records(_read_runs(name, before_ms=to_ms(job.last.slot) + 1))
+        return results.of_job(self._task_of(call), self.name, job, call, history), job.last
 
     def run_task(
         self,
@@ -102,8 +105,8 @@ class TaskHandler:
     ) -> Any:
         """Call the task. This is the function that the scheduler calls for each job."""
         call = Call(args=args, kwargs=kwargs, queue_name=queue_name, run_after=run_after, enqueued_at=enqueued_at)
-        task, records = self._task_of(call), [*_earlier_runs(ctx), ctx._handle.record]
-        result = results.build(task, self.name, ctx.job, call, TaskResultStatus.RUNNING, records)
+        task, history = self._task_of(call), History.of_records([*_earlier_runs(ctx), ctx._handle.record])
+        result = results.build(task, self.name, ctx.job, call, TaskResultStatus.RUNNING, history)
         attempt = _attempts[ctx.token] = _Attempt(result)
         if len(_attempts) > QUEUE_SIZE:  # The scheduler drops the oldest events of a full queue.
             _attempts.popitem(last=False)
@@ -218,7 +221,7 @@ def _on_end_of_attempt(event: Event) -> None:
         return
     result, last_run = handler.read(str(event.job)) or (None, None)
     # If this listener is slow, a later try may have ended meanwhile. The event of that try sends the signal.
-    if result is not None and result.is_finished and last_run is not None and last_run.to_run().slot == event.slot:
+    if result is not None and result.is_finished and last_run is not None and last_run.slot == event.slot:
         with _is_reporting_discard.set(event.reason == "discarded"):
             _send_finished(result, None if attempt is None else attempt.error)
 

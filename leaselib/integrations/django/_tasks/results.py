@@ -16,7 +16,7 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from django.conf import settings
 from django.tasks import Task, TaskResult, TaskResultStatus
@@ -25,6 +25,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from leaselib._leases.records import RunRecord
+from leaselib._leases.views import Attempt
 from leaselib._monitoring.views import JobView
 
 _STATUS = {
@@ -81,7 +82,11 @@ def split_id(result_id: object) -> tuple[str, str]:
 
 def as_json(value: Any) -> Any:
     """Return a copy of arguments or a return value after the round trip through JSON that Django documents."""
-    return json.loads(json.dumps(normalize_json(value)))
+    try:
+        text = json.dumps(value, default=normalize_json)  # Django's function is slow, so give it only what JSON lacks.
+    except TypeError:
+        text = None  # `default` is not called for keys, which Django also allows to be bytes.
+    return json.loads(text or json.dumps(normalize_json(value)))
 
 
 def to_aware(time: datetime) -> datetime:
@@ -93,11 +98,31 @@ def _to_project_time(time: datetime) -> datetime:
     return time if settings.USE_TZ else time.astimezone().replace(tzinfo=None)
 
 
-def build(
-    task: Task, handler: str, job: str, call: Call, status: TaskResultStatus, records: Sequence[RunRecord] = ()
-) -> TaskResult:
-    """Return a result without an outcome. `records` are the job's runs, oldest first, with one for each try."""
-    attempts = [attempt for record in records for attempt in record.to_run().attempts]
+class History(NamedTuple):
+    """The attempts and errors of a task's tries, oldest first."""
+
+    attempts: Sequence[Attempt] = ()
+    errors: Sequence[TaskError] = ()
+
+    @classmethod
+    def of_records(cls, records: Sequence[RunRecord]) -> History:
+        """Return the history of a job's runs, which are given oldest first."""
+        attempts = [attempt for record in records for attempt in record.without_payload().to_run().attempts]
+        return cls(attempts, [error for record in records if (error := _error_of(record))])
+
+    @classmethod
+    def of_view(cls, job: JobView) -> History | None:
+        """Return the history if the view has all of it. A view lacks earlier runs, and the classes of errors."""
+        if job.last is None:
+            return cls()
+        has_one_attempt = sum(job.counts.values()) == 1 and job.last.attempt == 1
+        has_no_error = job.last.status in ("running", "success") and job.last.result_error is None
+        return cls(job.last.attempts) if has_one_attempt and has_no_error else None
+
+
+def build(task: Task, handler: str, job: str, call: Call, status: TaskResultStatus, history: History) -> TaskResult:
+    """Return a result without an outcome."""
+    attempts = history.attempts
     return TaskResult(
         task=task,
         id=f"{digest_of(handler)}-{job.rpartition(':')[2]}",
@@ -109,14 +134,14 @@ def build(
         args=call["args"],
         kwargs=call["kwargs"],
         backend=task.backend,
-        errors=[error for record in records if (error := _error_of(record))],
+        errors=list(history.errors),
         worker_ids=[attempt.runner for attempt in attempts],
     )
 
 
-def of_job(task: Task, handler: str, job: JobView, call: Call, records: Sequence[RunRecord]) -> TaskResult:
-    """Return the result that the store holds. `records` end with the job's last run."""
-    result = build(task, handler, job.name, call, _STATUS[job.state], records)
+def of_job(task: Task, handler: str, job: JobView, call: Call, history: History) -> TaskResult:
+    """Return the result that the store holds."""
+    result = build(task, handler, job.name, call, _STATUS[job.state], history)
     if not result.is_finished:
         return result
     # A return value that cannot be stored fails a task in Django. Its run has succeeded, so nothing repeats the work.
