@@ -212,7 +212,7 @@ PARTS = {
     "scheduled": Part(scheduled, PEER_PACKAGES),
     "one-offs": Part(one_offs, ["huey", "procrastinate"]),
     "hosted": Part(hosted, bench_hosted.PACKAGES),
-    "calls": Part(calls),
+    "calls": Part(calls, bench_calls.PACKAGES),
     "requests": Part(requests, bench_requests.PEERS),
     "starts": Part(starts, bench_starts.PACKAGES),
     "writes": Part(lambda servers, options: bench_writes.writes_table(servers, options.rounds), bench_writes.PACKAGES),
