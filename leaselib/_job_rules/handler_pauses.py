@@ -172,6 +172,10 @@ class PausesByHandler:
         pause = self.own.get(handler or "")
         return pause if pause is not None and pause.is_active(now_ms) else None
 
+    def active_pauses(self, now_ms: int) -> dict[str, Pause]:
+        """Return the handlers' own pauses that are in effect, sorted by handler."""
+        return {handler: pause for handler, pause in sorted(self.own.items()) if pause.is_active(now_ms)}
+
     def of_job(self, handler: str, job: str) -> Pause | None:
         """Return the pause that a stored job has besides the one in its record: its handler's, or the hold."""
         if self.last_restore is not None and self.last_restore.stage == "rewinding":

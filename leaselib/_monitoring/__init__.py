@@ -1,7 +1,7 @@
 """Views of jobs, and their problems, for the scheduler, its alerts and `_reports`. This package only reads.
 
-Start with `overview`, which builds a `JobView` from a job's record and its instances. `problems` decides what is
-wrong with a job, and `fleet_problems` what is wrong with all of them.
+Start with `overview`, which builds a `JobView` from a job's record and its instances. `phases` gives a job its
+one state. `problems` decides what is wrong with a job, and `fleet_problems` what is wrong with all of them.
 
 This package uses these terms besides those in the glossary of `docs/architecture.md`:
 

@@ -7,10 +7,10 @@ so the jobs that have been read are examined too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from leaselib._job_rules.handler_pauses import PausesByHandler
+from leaselib._job_rules.handler_pauses import HoldRelease, PausesByHandler
 from leaselib._leases.records import pause_view
 from leaselib._leases.views import Override
 from leaselib._monitoring.views import JobView
@@ -18,12 +18,15 @@ from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib._util.suggestions import suggest_command
 
+MAX_NAMED_EXEMPTIONS = 10
+
 
 class PauseOfAllJobs(NamedTuple):
     """How far a pause of all jobs applies. `pause` is None if it has ended, or if the jobs were imported with it."""
 
     state: Literal["paused", "partly paused", "partly resumed"]
     pause: Override | None
+    exemptions: Sequence[HoldRelease] = ()
 
     @property
     def summary(self) -> str:
@@ -32,6 +35,13 @@ class PauseOfAllJobs(NamedTuple):
         if self.state == "partly resumed":
             return "Some jobs still wait for a pause of all jobs to end"
         return "All jobs are paused, including new ones"
+
+    def describe_exemptions(self) -> str:
+        """Return a sentence that names the jobs which were resumed during the pause, or an empty string."""
+        names = sorted(map(_describe_release, self.exemptions))
+        if len(names) > MAX_NAMED_EXEMPTIONS:
+            names[MAX_NAMED_EXEMPTIONS:] = [f"and {len(names) - MAX_NAMED_EXEMPTIONS:,} more"]
+        return f"Exempt from this pause: {', '.join(names)}." if names else ""
 
     def advise(self) -> str:
         """Return the command that finishes an unfinished pause, or else the one that ends the pause."""
@@ -48,7 +58,15 @@ def find_pause_of_all_jobs(pauses: PausesByHandler, now_ms: int, jobs: Iterable[
         has_paused_jobs = pauses.unfinished == "resume" or any(job.all_jobs_paused for job in jobs)
         return PauseOfAllJobs("partly resumed", None) if has_paused_jobs else None
     has_missed_jobs = pauses.unfinished == "pause" or any(_was_missed(job, pauses, now_ms) for job in jobs)
-    return PauseOfAllJobs("partly paused" if has_missed_jobs else "paused", pause_view(hold))
+    return PauseOfAllJobs("partly paused" if has_missed_jobs else "paused", pause_view(hold), pauses.releases)
+
+
+def _describe_release(release: HoldRelease) -> str:
+    if release.job is not None:
+        return release.job
+    handler = "" if release.handler is None else f" of handler {release.handler}"
+    prefix = f" whose names begin with {release.prefix!r}" if release.prefix else ""
+    return f"the jobs{handler}{prefix}"
 
 
 def _was_missed(job: JobView, pauses: PausesByHandler, now_ms: int) -> bool:

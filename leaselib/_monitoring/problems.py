@@ -7,6 +7,10 @@ from datetime import datetime
 from enum import IntEnum, auto
 from typing import NamedTuple
 
+from leaselib._leases.metadata import format_skip_count
+from leaselib._leases.records import CANCELLED_PREFIX
+from leaselib._leases.views import Run
+from leaselib._monitoring.phases import Phase
 from leaselib._monitoring.rerun_advice import advice_for
 from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
@@ -39,13 +43,16 @@ class Status(IntEnum):
     RETRYING = auto()
     MISSING_WORK = auto()  # The job's next success will do that work, so it needs no rerun.
     WAITING = auto()
+    DISMISSED = auto()
+    DISCARDED = auto()
+    CANCELLED = auto()
     FINISHED = auto()
     SUCCESS = auto()
 
     @property
     def label(self) -> str:
         """The name in plain words, such as `timed out`."""
-        return self.name.lower().replace("_", " ")
+        return Phase.DISMISSED if self is Status.DISMISSED else self.name.lower().replace("_", " ")
 
     @property
     def needs_operator(self) -> bool:
@@ -92,7 +99,19 @@ def job_problems(job: JobView, now: datetime, *, details: bool = True) -> dict[S
     return {problem.status: problem for problem in sorted(problems, key=lambda problem: problem.status)}
 
 
+def last_run_was_cancelled(job: JobView) -> bool:
+    """Return whether an operator has ended the job's latest run."""
+    return job.last is not None and was_cancelled(job.last)
+
+
+def was_cancelled(run: Run) -> bool:
+    """Return whether an operator has ended a run. Its status is then `failed`."""
+    return run.status == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
+
+
 def _stuck_calls(job: JobView, now: datetime) -> Iterator[Problem]:
+    if job.unfinished and job.versions and not job.has_instance:
+        return  # Its instances are gone, so no call is left to wait for, and `_deployment_problems` has the cause.
     # `hung_calls_on` lists the instances on which a call of this job is hung. `hung_on` lists those that no longer
     # start the job because of too many hung calls. For a stored job, these can be calls of its handler's other jobs.
     has_hung_call = job.hung_calls_on or (job.hung_on and job.handler is None)
@@ -125,10 +144,18 @@ def _missing_work(job: JobView, now: datetime) -> Iterator[Problem]:
     if job.failed and not job.removed:
         has_call_to_come = bool(job.queued_reruns or job.unfinished)
         yield Problem(Status.FAILED, is_being_repaired=has_call_to_come and not job.needs_rerun)
-    if job._hold:
-        yield Problem(Status.IN_DOUBT, "waits for the review of a restore", remedies.advise_review())
+    if job._hold or job._slots_in_doubt:
+        yield Problem(Status.IN_DOUBT, _describe_doubt(job), remedies.advise_review())
     if job.needs_rerun:
         yield Problem(Status.NEEDS_A_RERUN if advice_for(job, now) == "rerun" else Status.MISSING_WORK)
+
+
+def _describe_doubt(job: JobView) -> str:
+    count = job._slots_in_doubt
+    slots = "1 slot is" if count == 1 else f"{format_skip_count(count)} slots are"
+    if not job._hold:
+        return f"{slots} in doubt after a restore"
+    return "waits for the review of a restore" + (f", and {slots} in doubt" if count else "")
 
 
 def _deployment_problems(job: JobView, now: datetime) -> Iterator[Problem]:

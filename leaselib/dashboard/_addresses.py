@@ -6,10 +6,10 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from leaselib._monitoring.listing import JobFilter
-from leaselib._reports.handler_jobs import HandlerJobState
+from leaselib._monitoring.phases import Tab
 from leaselib.dashboard._zones import DEFAULT_ZONE, ZONE_FIELD
 
-HANDLER_ROUTES: dict[HandlerJobState, str] = {
+HANDLER_ROUTES: dict[Tab, str] = {
     "waiting": "upcoming",
     "running": "running",
     "failed": "failures",
@@ -47,7 +47,7 @@ class UpcomingSelection(NamedTuple):
 class HandlerSelection(NamedTuple):
     """The part of a handler's jobs that a viewer has asked for."""
 
-    state: HandlerJobState
+    state: Tab
     handler: str
     search: str = ""
     page_number: int = 1

@@ -140,7 +140,8 @@ def test_pages_count_and_promise_only_what_a_pause_of_all_jobs_holds(site):
     site.store.resume("tried")
     page = site.open("/?filter=paused")
     assert "Paused 3" in page.text
-    assert "tried" not in page.text
+    assert "name=tried" not in page.body
+    assert "Exempt from this pause: tried." in page.text
     assert page.text.count("when resumed") == 2  # The finished one-off in code has no run to come.
     assert "this run starts anyway" in forms_for(site.open(), "run")[0]
 

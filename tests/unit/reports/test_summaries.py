@@ -39,7 +39,7 @@ def test_handlers_are_summarized_with_or_without_an_instance(records):
     records.pause_handler("held")
     records.set_time(2)
     held, idle, remind, unknown = handler_summaries(jobs_of(records))
-    assert [str(count) for count in (remind.waiting, remind.due, remind.running, remind.failed)] == list("4211")
+    assert [str(count) for count in (remind.waiting, remind.due, remind.running, remind.failed)] == list("3211")
     assert (remind.oldest_due, remind.paused, remind.instances) == (START + HOUR, None, 1)
     assert (unknown.name, unknown.instances, unknown.waiting.value, unknown.oldest_due) == ("unknown", 0, 1, None)
     assert (held.paused.actor, idle.hung_on) == ("ann", ("b",))
