@@ -6,7 +6,8 @@ exception is that no thread could be started, which sets `spawn_error`.
 Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
 a particular thread, and a thread exits only if it finds the queue empty, so an idle timeout cannot lose a task.
 
-Threads wake one at a time, each waking the next, so no task waits behind a long one.
+Threads wake one at a time, each waking the next, so no task waits behind a long one. For tasks that take less time than
+waking a thread, the caller can suspend that with `one_thread`, and must then limit the wait itself.
 
 `ThreadPoolExecutor` is unsuitable because it joins its threads before exit hooks can hand their runs over.
 """
@@ -15,7 +16,8 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 
 class WorkerPool[Task]:
@@ -50,12 +52,23 @@ class WorkerPool[Task]:
         self.queue: deque[Task] = deque()
         self._idle_workers = 0
         self._wakeup_pending = False
+        self._is_chaining = True
         self._closed = False
 
     def submit(self, task: Task) -> None:
         """Queue a task."""
         self.queue.append(task)
         self.wake_one()
+
+    @contextmanager
+    def one_thread(self) -> Iterator[None]:
+        """Let a thread that takes a task in this block wake no further one."""
+        self._is_chaining = False
+        try:
+            yield
+        finally:
+            self._is_chaining = True
+            self.wake_one()
 
     def close(self) -> None:
         """Make threads exit as soon as the queue is empty."""
@@ -91,7 +104,8 @@ class WorkerPool[Task]:
 
     def _take(self) -> Task:
         task = self.queue.popleft()
-        self.wake_one()
+        if self._is_chaining:
+            self.wake_one()
         return task
 
     def wait_for_task(self, timeout_s: float) -> bool:
