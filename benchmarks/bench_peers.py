@@ -3,7 +3,8 @@
     python benchmarks/bench_peers.py [scheduled] [one-offs] [--stores redis] [--libraries huey,rq] [--rounds 3]
 
 README.md explains the figures, and libraries.py has the setup of each library. A library that is not installed is
-skipped. In each round the libraries alternate, so that load on the machine affects all of them.
+skipped. In each round the libraries alternate, so that load on the machine affects all of them. Each runs
+with 10 and with 50 threads, and its better figure counts for the ratios.
 """
 
 from __future__ import annotations
@@ -39,9 +40,11 @@ STORED = "leaselib-stored"
 """leaselib with recurring stored jobs. Like APScheduler, it then loads each job from the store."""
 PEERS = ("apscheduler", "huey", "celery", "procrastinate")
 PACKAGES = ("apscheduler", "huey", "celery", "celery-redbeat", "procrastinate")
+THREAD_COUNTS = (10, 50)
 SECONDS = 2
 THROUGHPUT_SECONDS = 6
 """An overloaded instance needs up to four seconds to run each job once, and the measurement must cover that."""
+BY_THREADS = [Column(f"runs with {count}", f"{count} threads", "runs per second") for count in THREAD_COUNTS]
 THROUGHPUT = Column("runs", "Runs", "maximum per second", more_is_better=True)
 SCHEDULED_COLUMNS = [
     THROUGHPUT,
@@ -52,7 +55,8 @@ DUPLICATES = Column("twice", "Duplicates", "slots, 2 instances")
 ONE_OFF_COLUMNS = [
     Column("put", "Created singly", "per second", more_is_better=True),
     Column("bulk", "Created in bulk", "per second", more_is_better=True),
-    Column("runs", "Run", "per second", more_is_better=True),
+    *BY_THREADS,
+    Column("runs", "Run", "maximum per second", more_is_better=True),
     Column("late", "Delay of a scheduled job", "ms"),
 ]
 CHART_TITLE = "leaselib and other schedulers: short runs"
@@ -67,10 +71,10 @@ CHART_NOTES = [
 def measure_scheduled(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Rounds:
     """Measure jobs that are due every second."""
     pairs = _pairs(servers, peers, lambda kind, name: kind in LIBRARIES[name].stores)
-    measurements = {
-        (kind, name): partial(_measure_scheduled, kind, name, servers[kind], Throughput(name, kind, servers[kind]))
-        for kind, name in pairs
-    }
+    measurements = {}
+    for kind, name in pairs:
+        throughputs = [Throughput(name, kind, servers[kind], count) for count in THREAD_COUNTS]
+        measurements[kind, name] = partial(_measure_scheduled, kind, name, servers[kind], throughputs)
     return measure_rounds(measurements, rounds)
 
 
@@ -94,17 +98,32 @@ def summarize_with_duplicates(servers: Mapping[str, str], rounds: Rounds) -> Res
     return results
 
 
-def _measure_scheduled(kind: str, name: str, server: str, throughput: Throughput) -> Figures:
+def _measure_scheduled(kind: str, name: str, server: str, throughputs: Sequence[Throughput]) -> Figures:
     light = measure(name, kind, server, 100, SECONDS, warm_up=1)
     late = light["late"] if light["runs"] > 90 else math.inf
-    [runs] = throughput.measure(THROUGHPUT_SECONDS)
-    return {"runs": runs, "jobs": throughput.jobs, "late": late, "cpu": light["cpu"]}
+    rates, jobs = [], 0
+    for throughput in throughputs:
+        throughput.jobs = max(throughput.jobs, jobs)  # More threads rarely need fewer jobs, so skip those numbers.
+        rates += throughput.measure(THROUGHPUT_SECONDS)
+        jobs = throughput.jobs
+    return {**_by_threads(rates), "jobs": jobs, "late": late, "cpu": light["cpu"]}
+
+
+def _measure_one_offs(kind: str, name: str, server: str) -> Figures:
+    results = [measure_backlog(name, kind, server, threads=count) for count in THREAD_COUNTS]
+    return results[0] | _by_threads([figures["runs"] for figures in results])
+
+
+def _by_threads(rates: Sequence[float]) -> Figures:
+    """Return the rate for each number of threads, and the better one as `runs`."""
+    return {column.key: rate for column, rate in zip(BY_THREADS, rates, strict=True)} | {"runs": max(rates)}
 
 
 def compare_one_offs(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:
     """Measure the creation and the backlog of one-off jobs."""
     pairs = _pairs(servers, peers, lambda kind, name: name in BACKLOGS and kind in BACKLOGS[name].jobs)
-    return medians({(kind, name): partial(measure_backlog, name, kind, servers[kind]) for kind, name in pairs}, rounds)
+    measurements = {(kind, name): partial(_measure_one_offs, kind, name, servers[kind]) for kind, name in pairs}
+    return medians(measurements, rounds)
 
 
 def _pairs(kinds: Iterable[str], peers: Sequence[str], supports: Callable[[str, str], bool]) -> list[tuple[str, str]]:
@@ -135,7 +154,7 @@ def _cell(row: Row, column: Column) -> str:
     """Format a figure, with its ratio to leaselib's in parentheses."""
     text = row.texts.get(column.key, "not available")
     value = row.figures.get(column.key, math.inf)
-    if column is DUPLICATES or row.figures is row.ours or math.isinf(value):
+    if column in (DUPLICATES, *BY_THREADS) or row.figures is row.ours or math.isinf(value):
         return text
     ratio = f"{number(value / row.ours[column.key])}×"
     if column is THROUGHPUT:
@@ -144,7 +163,7 @@ def _cell(row: Row, column: Column) -> str:
 
 
 def scheduled_table(results: Results) -> str:
-    return _table(results, [*SCHEDULED_COLUMNS, DUPLICATES])
+    return _table(results, [*BY_THREADS, *SCHEDULED_COLUMNS, DUPLICATES])
 
 
 def scheduled_chart(results: Results) -> str:

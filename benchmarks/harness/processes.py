@@ -15,11 +15,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from harness.common import BENCHMARKS, PROJECT, store_url
-from harness.libraries import BACKLOGS, LIBRARIES, RUNS_FILE, SCHEDULED_JOB, Program
+from harness.libraries import BACKLOGS, LIBRARIES, RUNS_FILE, SCHEDULED_JOB, THREADS, WORKERS, Program
 
 TIMEOUT_S = 120
 MAX_DRAIN_S = 30
@@ -72,6 +73,7 @@ def running(
     runs: Path,
     source: Path = PROJECT,
     preload: Path | None = None,
+    threads: int = WORKERS,
 ) -> Iterator[list[int]]:
     """Run one instance of a library, and yield the ids of its processes. Each is a session leader.
 
@@ -79,6 +81,7 @@ def running(
     """
     code = "from harness import libraries; libraries.main()"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(BENCHMARKS), str(source)]), RUNS_FILE: str(runs)}
+    environment[THREADS] = str(threads)
     if preload is not None:
         environment["LD_PRELOAD"] = str(preload)
     runs.touch()
@@ -161,6 +164,7 @@ def measure(
     instances: int = 1,
     server_cpu_s: Callable[[], float] = lambda: 0.0,
     source: Path = PROJECT,
+    threads: int = WORKERS,
 ) -> Figures:
     """Run a library with `due` jobs due every second, and return its figures. Import leaselib from `source`.
 
@@ -173,7 +177,9 @@ def measure(
         files = [Path(folder, f"runs{number}") for number in range(instances)]
         leaders = []
         for runs in files:
-            leaders += stack.enter_context(running(LIBRARIES[name].programs, kind, url, due, runs, source))
+            leaders += stack.enter_context(
+                running(LIBRARIES[name].programs, kind, url, due, runs, source, threads=threads)
+            )
             if runs is files[0]:  # The first instance creates the schema.
                 wait_until(lambda: files[0].stat().st_size, runs)
         for runs in files:
@@ -206,8 +212,9 @@ class Throughput:
     The number of jobs doubles until the library is saturated, and later measurements start with that number.
     """
 
-    def __init__(self, name: str, kind: str, server: str) -> None:
-        self._name, self._kind, self._server = name, kind, server
+    def __init__(self, name: str, kind: str, server: str, threads: int = WORKERS) -> None:
+        self._measure = partial(measure, name, kind, server, threads=threads)
+        self._name = name
         self.jobs = FIRST_JOBS
         self._is_probed = False
 
@@ -222,7 +229,7 @@ class Throughput:
         rates: list[float] = []
         while len(rates) < len(sources):
             source = sources[len(rates)]
-            figures = measure(self._name, self._kind, self._server, self.jobs, seconds, warm_up=warm_up, source=source)
+            figures = self._measure(self.jobs, seconds, warm_up=warm_up, source=source)
             rates.append(figures["runs"])
             if figures["runs"] > SATURATED_SHARE * self.jobs:
                 self.jobs *= 2
@@ -230,7 +237,7 @@ class Throughput:
         return rates
 
 
-def measure_backlog(name: str, kind: str, server: str, source: Path = PROJECT) -> Figures:
+def measure_backlog(name: str, kind: str, server: str, source: Path = PROJECT, threads: int = WORKERS) -> Figures:
     """Create one-offs that are already due, and then run them beside a job that is due every second."""
     program, count = BACKLOGS[name].program, BACKLOGS[name].jobs[kind]
 
@@ -243,7 +250,7 @@ def measure_backlog(name: str, kind: str, server: str, source: Path = PROJECT) -
 
     with tempfile.TemporaryDirectory() as folder, empty_store(kind, server) as url:
         runs = Path(folder, "runs")
-        with running((program,), kind, url, count, runs, source):
+        with running((program,), kind, url, count, runs, source, threads=threads):
             wait_until(is_done, runs, interval_s=0.5)
         starts = read_starts(runs)
         figures: Figures = json.loads(runs.with_suffix(".json").read_text())

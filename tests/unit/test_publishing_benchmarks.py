@@ -79,7 +79,7 @@ def test_headline_has_the_fastest_library_and_the_range_of_ratios_within_rounds(
         measured[kind, "leaselib"] = rounds("runs", 100, 200, 400)
         measured[kind, "leaselib-stored"] = rounds("runs", 50, 150, 300)
         measured[kind, "huey"] = rounds("runs", 50, 125, 100)
-    measured["redis", "celery"] = rounds("runs", 200, 250, 400)
+    measured["redis", "celery"] = [publish.bench_peers._by_threads(rates) for rates in [(200, 9), (240, 250), (9, 400)]]
     measured["postgres", "procrastinate"] = rounds("runs", 10, 20, 900)
 
     assert publish.local_headline(measured) == [
@@ -87,8 +87,8 @@ def test_headline_has_the_fastest_library_and_the_range_of_ratios_within_rounds(
         ["Redis", "0.8× Celery + RedBeat (0.5–1.0)", "0.6× Celery + RedBeat (0.25–0.75)", ""],
         ["PostgreSQL", "2.0× Huey (1.6–4.0)", "1.5× Huey (1.0–3.0)", ""],
     ]
-    results = publish.bench_peers.summarize_rounds(measured)
-    assert "| Redis | Celery + RedBeat | 250 (1.2×, 1.0–2.0) |" in publish.bench_peers.scheduled_table(results)
+    table = publish.bench_peers.scheduled_table(publish.bench_peers.summarize_rounds(measured))
+    assert "| Redis | Celery + RedBeat | 200 | 250 | 250 (1.2×, 1.0–2.0) |" in table
 
 
 def test_distant_store_is_compared_with_the_fastest_library_for_each_kind_of_job(publish):
