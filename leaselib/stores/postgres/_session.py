@@ -21,7 +21,7 @@ from psycopg import OperationalError, pq
 from psycopg.conninfo import make_conninfo
 
 from leaselib._util import clock
-from leaselib._util.patience import note_reply
+from leaselib._util.patience import note_reply, work_meanwhile
 from leaselib.stores import _tcp
 from leaselib.stores._connection import Deadline
 from leaselib.stores.postgres._errors import connect_error, server_error
@@ -98,12 +98,13 @@ class Session:
         unknown, and the caller must close the session.
         """
         self._notice_sources.clear()
-        sent_ns = clock.SYSTEM.boot_ns()
         # If the query times out, closing must discard its unsent data. It could otherwise arrive after a later request.
         self._set_reset_on_close(enabled=True)
         self._pgconn.send_query((self._set_role_sql + sql).encode())
         while self._pgconn.flush():
             self._receive(EVENT_READ | EVENT_WRITE, deadline)
+        work_meanwhile()
+        sent_ns = clock.SYSTEM.boot_ns()
         result = self._read_results(deadline)[-1]
         note_reply(sent_ns)
         self._set_reset_on_close(enabled=False)  # Close an idle session normally, because the server logs every reset.

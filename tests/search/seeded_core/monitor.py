@@ -6,6 +6,7 @@ from collections import Counter
 from itertools import pairwise
 
 from leaselib._core import AttemptState
+from leaselib.errors import StoreError
 from tests.search.seeded_core.network import MAX_LATENCY_MS
 from tests.search.seeded_core.plan import MAX_REQUEST_MS
 from tests.support.harness import START_MS
@@ -40,6 +41,8 @@ class Monitor:
         self._is_saturated = False
         self._saturated_until_ms = -math.inf  # When handlers last occupied all of the member's workers.
         self._requests = []
+        self._busy_channels = set()
+        self._has_met_outage = False
         # Each change in the set of jobs that the member could claim, as (time, jobs).
         self._claimable = [(self._cluster.now_ms, frozenset())]
 
@@ -81,6 +84,18 @@ class Monitor:
             excess_ms = attempt.lease.deadline_ms - self._deadline_boot_ms(attempt)
             if excess_ms > 0:
                 self._report("S17", f"the local deadline of {attempt.record.token} is {excess_ms} ms too late")
+
+    def on_batch(self, batch):
+        if batch.channel in self._busy_channels:
+            self._report("order", f"the store has two batches of the {batch.channel} channel")
+        self._busy_channels.add(batch.channel)
+        if self._has_met_outage and any(request.kind == "claim" for request in batch.requests):
+            self._report("order", "a claim was sent before the requests of a failed batch were sent again")
+
+    def on_return(self, batch, responses):
+        self._busy_channels.discard(batch.channel)
+        if batch.channel == "main" and not self._cluster.plan.shard:
+            self._has_met_outage = all(isinstance(one, StoreError) and one.job is None for one in responses)
 
     def on_request(self, request):
         self._requests.append(request)

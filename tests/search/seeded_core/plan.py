@@ -162,6 +162,7 @@ class Plan:
         tolerates_slowness: Whether the leases are long enough, and the other faults few enough, for work to go on
             during a slow spell.
         tolerates_rejections: Whether the only faults are rejections that the leases must outlast.
+        overlaps: Whether instances split even a few threads between two batches. See `_core.overlap`.
     """
 
     seed: int
@@ -176,6 +177,7 @@ class Plan:
     shard: str = ""
     tolerates_slowness: bool = False
     tolerates_rejections: bool = False
+    overlaps: bool = False
 
     @property
     def has_operator(self) -> bool:

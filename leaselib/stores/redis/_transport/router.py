@@ -14,6 +14,7 @@ from typing import Any
 from redis.exceptions import AskError, MovedError, NoScriptError, TryAgainError
 
 from leaselib._util import clock
+from leaselib._util.patience import work_meanwhile
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis import _script
 from leaselib.stores.redis._errors import DRIVER_ERRORS
@@ -138,6 +139,7 @@ class Router:
         try:
             connection = self._connection_to(node, deadline)
             connection.send(b"".join(map(_pack, commands)), deadline)
+            work_meanwhile()
             for command in commands:
                 if command.asking:
                     connection.read_reply(deadline)
