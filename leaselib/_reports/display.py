@@ -153,6 +153,11 @@ def describe_deleted_tries(deleted: int, total: int) -> str:
     return text if deleted == total else f"{text} {total - deleted:,} not deleted: started or changed meanwhile."
 
 
+def describe_jobs_with_lost_slots(count: int) -> str:
+    """Point from a list of failures to the work that is missing although no run has failed."""
+    return f"{pluralize(count, 'job')} {'has' if count == 1 else 'have'} lost slots, which never started."
+
+
 def describe_next_try(*jobs: JobView) -> str:
     return describe_tries((job.next_try, job.max_tries) for job in jobs)
 

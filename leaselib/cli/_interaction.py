@@ -28,9 +28,14 @@ def confirm(question: str) -> bool:
     return answer.strip().lower() in ("y", "yes")
 
 
+def will_ask(args: argparse.Namespace) -> bool:
+    """Return whether `agrees` asks its question."""
+    return not args.yes and is_interactive()
+
+
 def agrees(args: argparse.Namespace, question: str) -> bool:
     """Ask whether to go ahead, and report a refusal. Scripts and users who pass --yes are not asked."""
-    if args.yes or not is_interactive() or confirm(question):
+    if not will_ask(args) or confirm(question):
         return True
     print_error("Nothing was changed.")
     return False

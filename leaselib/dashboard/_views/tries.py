@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-
 from leaselib._monitoring.failures import FailureGroup
+from leaselib._reports.display import pluralize
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._html import Html, element
 from leaselib.dashboard._views.components import note
@@ -20,12 +19,13 @@ def start_all_form(handler: str, forms: Forms, title: str) -> Html | None:
     return forms.form("start_tries", effect, hidden_fields({"handler": handler}), title=title, key=handler)
 
 
-def group_forms(group: FailureGroup, now: datetime, forms: Forms) -> Html | None:
-    """Return the forms for the tries that have one error."""
-    fields = hidden_fields({"handler": group.handler, "cause": group.key, "shown": to_ms(now)})
+def group_forms(group: FailureGroup, read_ms: int, forms: Forms) -> Html | None:
+    """Return the forms for the tries that had one error when they were read."""
+    shown = {"shown": max(read_ms, to_ms(group.latest)), "count": len(group.jobs)}
+    fields = hidden_fields({"handler": group.handler, "cause": group.key, **shown})
     effects = {
         "start_tries": f"Each job of this handler that waits with this error is tried now. {START_NOTE}",
-        "cancel_tries": "This deletes every job of this handler that waits with this error. Their work is not done.",
+        "cancel_tries": f"This deletes {pluralize(len(group.jobs), 'job')} with this error. That work is not done.",
     }
     actions = [forms.form(name, note(effect), fields, key=group.key) for name, effect in effects.items()]
     return element("div", *actions, class_="row-actions") if any(actions) else None
