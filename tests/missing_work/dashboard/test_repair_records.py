@@ -11,7 +11,7 @@ from leaselib._monitoring import listing
 from leaselib._operations.repair.record import RECORD_KINDS, Repair
 from leaselib._operations.selection import Selection
 from leaselib._runtime.housekeeping.overdue import find_overdue
-from tests.support.dashboard import forms_for, submit_form
+from tests.support.dashboard import follow, forms_for, submit_form
 from tests.support.repairs import queue_missing
 
 pytestmark = pytest.mark.slow
@@ -57,6 +57,45 @@ def test_repair_that_is_followed_from_the_overview_stopped_and_continued_keeps_i
     site.advance(minutes=1)
     assert sorted(site.done) == DOWN
     assert "The repair has finished" in site.open(url).text
+
+
+@pytest.mark.parametrize("starter", ["dashboard", "command"])
+@pytest.mark.parametrize("first_to_end", [DOWN, SPAM], ids=["failing", "succeeding"])
+def test_page_of_two_repairs_keeps_the_failures_of_each_until_both_have_ended(site, starter, first_to_end):
+    fail_mails(site)
+    for name in DOWN + SPAM:
+        site.store.pause(name)
+    for names in (DOWN, SPAM):
+        if starter == "dashboard":
+            start(site, plan_of(site, 1))  # This is the first row that still has a button.
+        else:
+            queue_missing(site.store, Selection(state="missing", names=names))
+    site.errors |= dict.fromkeys(DOWN, ConnectionError("still down"))
+    url = "/" + site.open("/repair").headers["Location"]
+    assert "This drops 9 queued reruns" in site.open(url).text
+    links = site.open(url).findall('href="([^"]*)">Follow only')
+    assert {site.open(f"/{link}").findall(r"(\d) queued\.")[0] for link in links} == ({"4", "5"} if links else set())
+    assert bool(links) == (starter == "dashboard")
+    for names in (first_to_end, DOWN + SPAM):
+        for name in names:
+            site.store.resume(name)
+        site.advance(minutes=1)
+        page = site.open(url)
+        assert page.status == 200
+        assert ("Reruns of 5 jobs have failed" in page.text) == (DOWN[0] in names)
+    assert "Some work is still missing" in page.text
+    assert "still down" in page.text
+
+
+def test_failed_rerun_of_a_handler_with_retries_is_not_shown_as_done(site):
+    site.scheduler.handler("retried", retry_on=OSError, retry_delay="1h")(lambda ctx: site.work(ctx))
+    site.errors["one"] = ValueError("bug")
+    site.scheduler.put_job("one", "retried", At(site.store.now()))
+    site.advance(minutes=1)
+    site.errors["one"] = OSError("down")
+    url = start(site, plan_of(site, ALL_MISSING))
+    site.advance(minutes=1)
+    assert "Reruns of 1 job have failed" in site.open(url).text
 
 
 def test_job_that_fails_after_the_plan_was_shown_is_not_rerun(site):
@@ -136,8 +175,8 @@ def test_page_of_a_commands_repair_says_if_it_counts_only_some_jobs(site, monkey
     site.store.pause(handler="mail")
     queue_missing(site.store, Selection(state="missing"))
     monkeypatch.setattr("leaselib.dashboard._repairs.SAMPLE_LIMIT", 3)
-    page = site.open("/repair")
-    assert "More jobs have queued reruns than this page counts" in page.text
+    page = follow(site.app, site.open("/repair"))
+    assert "More jobs may have queued or failed reruns than this page counts" in page.text
     assert not forms_for(page, REPAIR)
     assert "No rerun is queued or running" in site.submit(page, "stop_all_repairs").text
 
