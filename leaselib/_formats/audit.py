@@ -20,8 +20,9 @@ class ActionRecord(NamedTuple):
     slot_ms: int | None = None  # The run to start or cancel.
     until_ms: int | None = None  # The end of a timed pause.
     schedule: str | None = None  # The new schedule override.
-    previous: str | None = None  # The schedule before a change.
+    previous: str | None = None  # The schedule before a change or a deletion.
     selection: str | None = None  # What it selects, such as "handler remind". For a bulk action, None means all.
+    by_application: bool = False  # Whether it came from Python, instead of a command or the dashboard.
 
     def encode(self) -> str:
         """Return the entry text."""
@@ -32,6 +33,7 @@ class ActionRecord(NamedTuple):
             "schedule": self.schedule,
             "previous": self.previous,
             "selection": self.selection,
+            "application": self.by_application or None,
         }
         present = {key: value for key, value in if_set.items() if value is not None}
         return json.dumps({**always, **present})
@@ -50,6 +52,7 @@ class ActionRecord(NamedTuple):
             schedule=optional(fields.get("schedule"), str),
             previous=optional(fields.get("previous"), str),
             selection=optional(fields.get("selection"), str),
+            by_application=fields.get("application") is True,
         )
 
 
@@ -67,7 +70,7 @@ class AuditEntry:
         slot: The slot of the cancelled run, the original slot of a rerun, or the dismissed slot.
         until: The end of a timed pause.
         schedule: The new schedule override, or None for a reset.
-        previous: The schedule that a change has replaced.
+        previous: The schedule that a change has replaced, or that of a cancelled one-off.
         selection: Which jobs a bulk action covers, such as `handler remind`. None if it covers all jobs.
     """
 

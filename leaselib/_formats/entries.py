@@ -21,6 +21,9 @@ class EntryKind:
     """The stored names of the entry kinds. Do not reuse `code`, `overdue` or `watch`, which old stores may hold."""
 
     AUDIT: Final = "acts"  # An ActionRecord under a random name.
+    # The next two kinds hold copies of `AUDIT` entries, which outlast the originals. See `_operations.audit_log`.
+    OPERATOR_ACTIONS: Final = "operator-acts"
+    APPLICATION_ACTIONS: Final = "application-acts"
     INSTANCES: Final = "instances"  # An InstanceInfo under its `entry_name`.
     MARKS: Final = "marks"  # A counter under a random name for each instance. See `_job_rules.marks`.
     TALLIES: Final = "tallies"  # Counts of runs, under a random name for each instance and hour. See `tallies`.
