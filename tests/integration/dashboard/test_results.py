@@ -1,10 +1,12 @@
 """The response to a form says what was done, and leads on to a page that exists."""
 
 import html
+from dataclasses import replace
 
 import pytest
 
 from leaselib import At, Every
+from leaselib.dashboard._views.job_forms import JobForms
 from tests.support.dashboard import forms_for
 from tests.support.job_records import HOUR
 
@@ -49,3 +51,10 @@ def test_form_counts_the_failed_slots_whose_reruns_are_queued(site, action):
     site.store.pause("bill")
     site.submit(site.submit(site.open(), "rerun_missing"), "rerun_missing")
     assert "up to 3 failed slots with a queued rerun" in forms_for(site.open(), action)[0]
+
+
+def test_deletion_counts_the_slots_in_doubt(site):
+    site.scheduler.put_job("sync", "mail", Every(hours=1))
+    job = replace(site.scheduler.view("sync"), _slots_in_doubt=18)
+    forms = JobForms("sync", lambda _: "token", {}, job, site.store.now())
+    assert "also drops its missing work: 18 slots in doubt after a restore" in forms.by_action()["delete"]
