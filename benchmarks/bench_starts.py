@@ -87,6 +87,8 @@ def measure(kind: str, server: str, framework: str, runner: str, requests: int) 
             "BENCH_URL": url,
             "BENCH_PIPE": path,
         }
+        if runner == "huey":  # Create its tables first. That fails if the site and the consumer do it at once.
+            subprocess.run([sys.executable, "-c", "import harness.starts"], cwd=BENCHMARKS, env=environment, check=True)
         site = f"harness.starts:{framework}_site()"
         gunicorn = ["gunicorn", "--log-level=warning", f"--bind=fd://{listener.fileno()}", site]
         stack.enter_context(running(gunicorn, environment, listener.fileno()))
