@@ -2,12 +2,17 @@
 
 import json
 from bisect import bisect
+from datetime import timedelta
 
 import pytest
 
-from leaselib._formats.entries import Entry
-from leaselib._formats.tallies import BIN_ENDS_MS, BUCKET_MS, Tally, encode_tallies
-from leaselib._reports.activity import RecentActivity
+from leaselib import At
+from leaselib._formats.entries import Entry, EntryKind
+from leaselib._formats.tallies import BIN_ENDS_MS, BUCKET_MS, MAX_ENTRIES, Tally, encode_tallies
+from leaselib._leases.requests import PutEntry
+from leaselib._monitoring.listing import JobCount
+from leaselib._reports.activity import DAY, HOUR, RecentActivity, read_handler_history
+from leaselib._util.clock import to_ms
 
 NOW = 6_000_005  # The last bucket of a half hour.
 
@@ -63,3 +68,16 @@ def test_malformed_entry_hides_no_other(fields):
     text = json.dumps({"send": fields and {"successes": {}, "failures": {NOW: 7}, "backlog": {}} | fields})
     hour, _ = activity_of(Tally(failures={NOW: 1}), other_text=text)
     assert (hour.succeeded, hour.failed) == (0, 1)
+
+
+def test_backlog_has_the_jobs_that_have_started_and_those_that_are_still_due(store):
+    now = store.now()
+    now_ms = to_ms(now)
+    bucket = now_ms // BUCKET_MS
+    for minutes in (3_000, 10, -10):
+        store.put_job(f"due {minutes} minutes ago", "send", At(now - timedelta(minutes=minutes)))
+    tally = Tally(backlog_changes={bucket - 4: 20, bucket - 1: -20})
+    store.send_request(PutEntry(EntryKind.TALLIES, "name", encode_tallies({"send": tally}), MAX_ENTRIES))
+    backlogs = read_handler_history(store._bind(), "send", now_ms).backlogs
+    assert [count.value for count in backlogs[HOUR]] == [1] * 7 + [21, 21, 22, 2, 2]
+    assert (backlogs[DAY][0], backlogs[DAY][-1]) == (JobCount(1), JobCount(2))
