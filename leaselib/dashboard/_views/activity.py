@@ -73,7 +73,9 @@ def _figure(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> H
     peak = max(backlog)
     backlog_label = "No backlog" if peak == JobCount(0) else f"Backlog: {backlog[-1]} now, up to {peak}"
     runs_text = f"{runs_label}. {_describe_failures(activity, now)}"
-    backlog_text = f"{backlog_label}. {_describe_backlog(activity, backlog, now)}"
+    backlog_text = (
+        backlog_label if peak == backlog[-1] else f"{backlog_label}. {_describe_peak(activity, backlog, now)}"
+    )
     return element(
         "figure",
         element("figcaption", element("strong", period.label.capitalize()), " ", activity.describe()),
@@ -92,11 +94,9 @@ def _describe_failures(activity: Activity, now: datetime) -> str:
     return f"The most failures were {worst.failed:,}, about {_ago(worst.start, now)}."
 
 
-def _describe_backlog(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> str:
-    peak = max(backlog)
-    if peak == backlog[-1]:
-        return "It was never larger than now."
-    peak_end = activity.steps[backlog.index(peak) + 1].start
+def _describe_peak(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> str:
+    """Say when a backlog that has shrunk was largest."""
+    peak_end = activity.steps[backlog.index(max(backlog)) + 1].start
     return f"It was largest {_ago(peak_end, now)}."
 
 

@@ -19,13 +19,13 @@ from tests.support.browser import DESKTOP, PHONE, launch_browser, serve_dashboar
 from tests.support.dashboard import allow_all, fetch
 from tests.support.waiting import until
 
-ABOUT_250_MS = [0] * 32
+BINS_BELOW_260_MS = [0] * 32
 
 
 def add_activity(store, handler="send"):
     """Store 3 successes and a failure of ten minutes ago, 996 successes of five hours ago, and two due jobs."""
     bucket = to_ms(store.now()) // BUCKET_MS
-    tally = Tally({bucket - 2: [*ABOUT_250_MS, 3], bucket - 60: [*ABOUT_250_MS, 996]}, {bucket - 2: 1})
+    tally = Tally({bucket - 2: [*BINS_BELOW_260_MS, 3], bucket - 60: [*BINS_BELOW_260_MS, 996]}, {bucket - 2: 1})
     store.send_request(PutEntry(EntryKind.TALLIES, "entry", encode_tallies({handler: tally})))
     store.add_current_instance(handlers=(handler,))
     for name in ("first", "second"):
@@ -53,6 +53,15 @@ def test_each_tab_has_the_charts_for_one_round_trip(store, route):
     assert len(page.findall(r'<svg class="chart"[^>]* role="img" aria-label="\w')) == 4
     requests = [request for call in execute.call_args_list for request in call.args[0]]
     assert sum(isinstance(one, ListEntries) and one.kind == EntryKind.TALLIES for one in requests) == 1
+
+
+def test_text_alternative_says_when_the_backlog_was_largest(store):
+    add_activity(store)
+    bucket = to_ms(store.now()) // BUCKET_MS
+    tally = Tally(backlog_changes={bucket - 8: 50, bucket - 7: -50})
+    store.send_request(PutEntry(EntryKind.TALLIES, "other", encode_tallies({"send": tally})))
+    page = fetch(dashboard(store, authorize=allow_all), "/finished?handler=send")
+    assert page.findall(r'aria-label="Backlog: 2 now, up to 50. It was largest (3[5-9]|40) min ago."')
 
 
 def test_backlog_is_a_lower_bound_while_all_jobs_are_paused(store):
