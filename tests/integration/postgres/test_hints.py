@@ -5,14 +5,17 @@ import subprocess
 import sys
 from contextlib import closing
 
+import psycopg
 import pytest
 
 from leaselib import PostgresStore, StoreError
 from leaselib._formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
 from leaselib.stores._connection import Deadline
+from leaselib.stores.postgres._session import Session
 from tests.support.hints import dedicated_worker, enqueue_in_request, web_process
 from tests.support.postgres_servers import pgbouncer
+from tests.support.proxy import Proxy
 from tests.support.waiting import until
 
 LISTENERS = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"
@@ -78,6 +81,20 @@ def test_namespaces_have_their_own_hints(server):
         other.store.ping()
         name = enqueue_in_request(web)
         assert name.encode() in until(lambda: listener.receive(1))
+
+
+def test_web_process_with_an_old_libpq_keeps_its_connection(server, monkeypatch):
+    def send_statement(*_):
+        raise psycopg.NotSupportedError("PQenterPipelineMode requires libpq from PostgreSQL 14.0 on the client")
+
+    monkeypatch.setattr(psycopg.capabilities, "has_pipeline", lambda: False)
+    monkeypatch.setattr(Session, "send_statement", send_statement)
+    with Proxy(("127.0.0.1", server.port)) as proxy:
+        with web_process(server.url().replace(f":{server.port}", f":{proxy.port}")) as web:
+            name = enqueue_in_request(web)
+            for _ in range(5):
+                assert web.view(name).name == name
+        assert proxy.accepted == 1
 
 
 DJANGO_SITE = """
