@@ -11,11 +11,11 @@ from leaselib.dashboard._snapshots import snapshot_in
 from leaselib.dashboard._views.components import (
     alert,
     definition_list,
-    describe_schedule,
     heading,
     job_link,
     job_url,
     relative_time,
+    schedule_label,
 )
 from leaselib.dashboard._views.forms import Forms, hidden, hidden_fields
 from leaselib.dashboard._views.layout import Page
@@ -32,8 +32,8 @@ def preview_page(
     is_reset = not submission.typed("schedule")
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
     summary = [
-        ("Current", describe_schedule(preview.old)),
-        ("New", element("strong", describe_schedule(preview.new))),
+        ("Current", schedule_label(preview.old)),
+        ("New", element("strong", schedule_label(preview.new))),
         ("Next runs", element("ul", *slots, class_="slots") if slots else "unknown"),
     ]
     warning = None if period_warning is None else alert("period", period_warning)
