@@ -19,7 +19,11 @@ PROBE_INTERVAL_MS = 10_000
 
 
 class Overlap:
-    """The state of the overlap on one main channel."""
+    """The state of the overlap on one main channel.
+
+    Attributes:
+        last_claim_count: The number of claims in the latest batch, not counting a probe's batch.
+    """
 
     def __init__(self, core: CoreState) -> None:
         instance, timing = core.instance, core.timing
@@ -29,11 +33,17 @@ class Overlap:
             instance.has_server and not core.is_sharded and instance.capacity.size >= timing.min_overlap_threads
         )
         self._max_round_trip_ms = instance.capacity.size * timing.overlap_ms_per_thread
-        self._is_near = False
+        self._near_until_ms = 0
         self._probe: Batch | None = None
         self._probe_due_ms = 0
         self.last_claim_count = 0
-        self.max_claims = sys.maxsize
+
+    def max_claims(self, now_ms: int) -> int:
+        """Return how many claims a batch may have."""
+        return self._half if self._is_near(now_ms) else sys.maxsize
+
+    def _is_near(self, now_ms: int) -> bool:
+        return now_ms < self._near_until_ms
 
     def needs_probe(self, now_ms: int) -> bool:
         """Return whether to measure a round trip now, provided that further claims could be sent."""
@@ -47,8 +57,9 @@ class Overlap:
         """Note that a batch has returned."""
         if batch is self._probe:
             self._probe = None
-            self._is_near = now_ms - batch.sent_ms <= self._max_round_trip_ms
-            self.max_claims = self._half if self._is_near else sys.maxsize
+            is_near = now_ms - batch.sent_ms <= self._max_round_trip_ms
+            # The result expires, because no probe follows once the backlog has ended, and the store may become slow.
+            self._near_until_ms = now_ms + 2 * PROBE_INTERVAL_MS if is_near else 0
 
     def may_follow(self, now_ms: int) -> bool:
         """Return whether a batch may be built while one is in flight.
@@ -56,4 +67,4 @@ class Overlap:
         That needs a backlog. Otherwise, a run that ends meanwhile would wait for a further round trip.
         """
         is_in_backlog = 2 * self.last_claim_count >= self._half
-        return self._is_near and is_in_backlog and self._probe is None and not self.needs_probe(now_ms)
+        return self._is_near(now_ms) and is_in_backlog and self._probe is None and not self.needs_probe(now_ms)

@@ -98,13 +98,15 @@ class Session:
         unknown, and the caller must close the session.
         """
         self._notice_sources.clear()
+        sent_ns = clock.SYSTEM.boot_ns()
         # If the query times out, closing must discard its unsent data. It could otherwise arrive after a later request.
         self._set_reset_on_close(enabled=True)
         self._pgconn.send_query((self._set_role_sql + sql).encode())
-        while self._pgconn.flush():
+        has_unsent_data = self._pgconn.flush()
+        sent_ns += work_meanwhile()
+        while has_unsent_data:
             self._receive(EVENT_READ | EVENT_WRITE, deadline)
-        work_meanwhile()
-        sent_ns = clock.SYSTEM.boot_ns()
+            has_unsent_data = self._pgconn.flush()
         result = self._read_results(deadline)[-1]
         note_reply(sent_ns)
         self._set_reset_on_close(enabled=False)  # Close an idle session normally, because the server logs every reset.

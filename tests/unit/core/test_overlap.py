@@ -64,3 +64,13 @@ def test_outage_withholds_the_following_batch_and_costs_no_attempt(fault):
     failed = [index for index, kinds in enumerate(world.batches) if "claim" in kinds][4]
     assert ("claim" in world.batches[failed + 1], "finish" in world.batches[failed + 1]) == (False, True)
     assert [event.attempt for event in world.a.events("success")] == [1] * JOBS
+
+
+def test_jobs_are_loaded_in_large_queries_again_after_a_backlog():
+    world = Backlog()
+    world.advance(60_000)
+    assert world.a.overlaps["sent"]
+    world.requests.clear()
+    world.a.decide(lambda _: [world.a.coordinator.refresh_job(f"mail:{number}") for number in range(JOBS)])
+    world.advance(100)
+    assert [len(request.body.jobs) for request in world.requests if request.is_load] == [JOBS]

@@ -130,6 +130,7 @@ class Router:
             if connection.is_usable(deadline) and self.topology.is_current(connection, deadline):
                 return connection
             self._connections.pop(node).close()
+        work_meanwhile()
         connection = self.topology.connect(node, deadline)
         self._connections[node] = connection
         return connection

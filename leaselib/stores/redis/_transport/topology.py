@@ -13,6 +13,7 @@ from typing import Any
 import redis
 
 from leaselib._util import clock
+from leaselib._util.patience import work_meanwhile
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._config import Address, Mode, RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, is_unsupported
@@ -109,6 +110,7 @@ class SentinelTopology(Topology):
         now_ns = clock.SYSTEM.boot_ns()
         if now_ns < connection.verify_after_ns:
             return True
+        work_meanwhile()
         try:
             primary = self._find_primary(connection, Deadline(deadline.left() / 4))
         except DRIVER_ERRORS:
