@@ -19,7 +19,7 @@ from leaselib._reports import survey
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.dashboard._addresses import HANDLER_ROUTES
-from tests.support.dashboard import Response, allow_all, fetch
+from tests.support.dashboard import Response, allow_all, fetch, submit_form
 from tests.support.dashboard_site import running_site
 from tests.support.dashboards import dashboard
 from tests.support.job_records import HOUR, START, Records
@@ -243,6 +243,21 @@ def test_tabs_add_up_to_the_total(shop, event):
     size = f"{len(shop.store.jobs())} stored jobs, {len(tabs['waiting'])} waiting"
     assert size in shop.page().text
     assert size in shop.cli("status")
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_dismissal_of_a_row_spares_the_job_that_is_in_another_tab(shop, has_crashed):
+    for number in range(4):
+        recurring("failed")(shop, f"failed-{number}")
+    running_after_a_failure(shop, "again")
+    if has_crashed:
+        crash(shop)
+    (url,) = shop.page("/failures").findall(r'href="([^"]*)">and \d+ more')
+    app = dashboard(shop.store, authorize=allow_all)
+    page = fetch(app, "/" + html.unescape(url))
+    assert "This dismisses 4 failed slots of 4 jobs" in page.text
+    assert "Dismissed 4 failed slots of 4 jobs. Left out: 1 job" in submit_form(app, page, "dismiss_all_failures").text
+    assert shop.metadata("again")["failures"]
 
 
 def test_each_phase_has_a_tab():
