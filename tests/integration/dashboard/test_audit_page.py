@@ -3,7 +3,9 @@
 import pytest
 
 from leaselib import At
+from leaselib._formats.audit import ActionRecord
 from leaselib._operations import audit_log
+from leaselib._runtime.housekeeping.overdue import find_overdue
 from leaselib.cli import run_command
 from leaselib.cli._commands import audit
 from tests.support.job_records import HOUR
@@ -51,3 +53,15 @@ def test_operators_actions_have_a_limit_that_the_command_states(site, monkeypatc
         site.advance(minutes=3)
         run_command(["pause", "bill", "--reason", reason], "memory://", site.store)
     assert [entry.reason for entry in site.store.audit_log()] == ["c", "b"]
+
+
+def test_housekeeping_trims_the_calls_that_were_made_in_transactions(site):
+    for reasons in (["old"] * 5, ["new"] * 100):
+        for reason in reasons:
+            record = ActionRecord(job="bill", action="resume", actor="app", reason=reason)
+            site.store.send_requests(audit_log.entries_for(record, trim=False))
+        site.advance(minutes=3)
+    withdraw_reminder(site)  # This trims the originals, but not their copies.
+    site.advance(hours=1)
+    list(find_overdue(site.store, lambda: True))  # A simulation does no housekeeping.
+    assert [entry.reason for entry in site.store.audit_log(1000) if entry.job == "bill"] == ["new"] * 100
