@@ -102,7 +102,8 @@ def status_text(records, capsys):
 
 
 def page_text(records, url, **options):
-    return " ".join(fetch(dashboard(records.store, **options), url).text.split())
+    text = " ".join(fetch(dashboard(records.store, **options), url).text.split())
+    return text.replace(" .", ".")  # The tag at the end of a time has become a space.
 
 
 def banner_line(records):

@@ -18,7 +18,7 @@ class Machine:
         self.probed_share = 1
         self.full_measurements = []
 
-    def measure(self, name, kind, server, due, seconds, *, warm_up, source):
+    def measure(self, name, kind, server, due, seconds, *, warm_up, source, threads):
         if seconds != SECONDS:
             return {"runs": min(due, self.capacities[source] * self.probed_share)}
         self.full_measurements.append((source, due))

@@ -123,7 +123,7 @@ def test_import_that_has_lost_its_store_delays_the_next_one_only_briefly(scripte
         assert scripted.wall_ms() < to_ms(START) + 2 * importing.TURN_MS, "The import is still waiting."
         scripted.on_wait.append(fail_after_two_turns)
 
-    scripted.store.fail(PutEntry, outage(), skip=1, times=2)  # The first import cannot say that it has ended.
+    scripted.store.fail(PutEntry, outage(), skip=1, times=3)  # The first import cannot say that it has ended.
     with pytest.raises(StoreError, match="is down"):
         load(scripted.store, line())
     scripted.on_wait.append(fail_after_two_turns)
