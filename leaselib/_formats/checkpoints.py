@@ -18,9 +18,10 @@ from typing import Any, NamedTuple
 
 from leaselib._formats.argument_types import CONTAINER_TYPES, DICT_TYPES, as_text, restore_types, split_types
 from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._formats.diagnostics import MAX_TRACEBACK_LENGTH, LogEntry, LogLine, decode_log, newest_lines, shorten
+from leaselib._formats.diagnostics import MAX_TRACEBACK_LENGTH, LogEntry, decode_log, newest_lines, shorten
 from leaselib._formats.progress import Progress
 from leaselib._util.formatting import escape_surrogates
+from leaselib._util.logs import LogLine
 from leaselib.errors import ConfigurationError
 
 MAX_CHECKPOINT_BYTES = 64 * 1024

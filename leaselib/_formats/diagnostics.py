@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 from leaselib._formats.decoding import skip_invalid
 from leaselib._util.clock import from_ms
+from leaselib._util.logs import LogLine
 from leaselib._util.masking import SEARCHED_LENGTH, mask_end, mask_secrets, mask_start
 
 MAX_TRACEBACK_LENGTH = 16 * 1024
@@ -18,15 +19,6 @@ MAX_LOG_MESSAGE_LENGTH = 2_000
 MAX_LOG_TAIL_LENGTH = 32 * 1024
 """The total number of characters in the stored log records. The oldest records are dropped first."""
 _OMISSION = "\n[... {} characters omitted ...]\n"
-
-
-class LogLine(NamedTuple):
-    """A log record, in its stored form."""
-
-    at_ms: int
-    level: str
-    logger: str
-    message: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,16 +13,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from leaselib._formats.decoding import required, skip_invalid
-from leaselib._formats.entries import Entry, EntryKind
+from leaselib._formats.entries import Entry
 from leaselib._formats.presence import Instance
 from leaselib._job_rules.fleet import Fleet
-from leaselib._leases.requests import PutEntry
+from leaselib._missing.edits import SWEEP_REQUEST
 from leaselib._util.clock import to_ms
 
 ENTRY_NAME = "sweep"
 """The name of the sweep's entry, whose kind is `EntryKind.OVERDUE_SCAN`."""
-REQUEST = PutEntry(EntryKind.OVERDUE_SCAN, "sweep requested", "1")
-"""Asks for a sweep. Send it after writing jobs whose failed slots may not be in their ranges."""
 _FIRST_INDEXING_RELEASE = [2, 1]
 
 
@@ -60,7 +58,7 @@ def pending_sweep(fleet: Fleet, entries: Sequence[Entry]) -> Sweep | None:
     own_entries = (entry for entry in entries if entry.name == ENTRY_NAME)
     stored = next(skip_invalid(Sweep.decode, own_entries), Sweep(seen_ms=0, finished=True))
     reports = [to_ms(instance.seen) for instance in fleet.instances if is_of_earlier_release(instance)]
-    requests = [entry.at_ms for entry in entries if entry.name == REQUEST.name]
+    requests = [entry.at_ms for entry in entries if entry.name == SWEEP_REQUEST.name]
     seen_ms = max([0, *reports, *requests])
     if seen_ms > stored.seen_ms:
         return Sweep(seen_ms)

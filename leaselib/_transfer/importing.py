@@ -23,7 +23,7 @@ from leaselib._job_rules.handler_pauses import HOLD, LastRestore
 from leaselib._job_rules.slots import read_schedule
 from leaselib._leases.records import ClaimResponse, JobState
 from leaselib._leases.requests import ListEntries, PutEntry, Request
-from leaselib._monitoring import sweep
+from leaselib._missing.edits import SWEEP_REQUEST
 from leaselib._operations.action import ALL_JOBS, Action
 from leaselib._operations.results import JobErrors
 from leaselib._operations.storage import BYTES_PER_BATCH, JOBS_PER_QUERY, read_handler_pauses
@@ -181,7 +181,7 @@ class Importer(Action):
                 else:
                     position.left_out.discard(number)
             if any(_may_have_unindexed_failures(item) for _, item in batch):
-                self._send(sweep.REQUEST)
+                self._send(SWEEP_REQUEST)
             if clock.SYSTEM.boot_ms() - renewed_ms >= TURN_MS:  # Do not overwrite another import's position.
                 renewed_ms = self._renew_turn(turn, renewed_ms, export.digest, saved)
             if len(position.left_out) <= MAX_REMEMBERED_LEFT_OUT:

@@ -10,10 +10,19 @@ from __future__ import annotations
 import logging
 from collections.abc import MutableMapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 _detector = logging.getLogger("leaselib._unused")
 _loggers: list[logging.Logger] = []
+
+
+class LogLine(NamedTuple):
+    """A log record, as a run keeps it. `diagnostics` stores the fields in this order."""
+
+    at_ms: int
+    level: str
+    logger: str
+    message: str
 
 
 class LibraryLogger(logging.LoggerAdapter[logging.Logger]):

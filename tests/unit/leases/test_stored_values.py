@@ -10,11 +10,12 @@ from leaselib._config.arguments import MAX_ARGUMENT_BYTES, check_arguments
 from leaselib._formats import checkpoints
 from leaselib._formats.audit import ActionRecord
 from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._formats.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH, LogLine
+from leaselib._formats.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH
 from leaselib._formats.progress import Progress
 from leaselib._leases.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_count
 from leaselib._leases.records import ClaimResponse, Pong
 from leaselib._util.clock import from_ms
+from leaselib._util.logs import LogLine
 from tests.support.job_states import NOW, M, job
 
 
