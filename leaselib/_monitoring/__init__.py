@@ -1,4 +1,4 @@
-"""Views of jobs, and their problems, for the scheduler, its alerts and `_reports`. This package only reads.
+"""Views of jobs, and their problems, for the scheduler, its alerts and `reports`. This package only reads.
 
 Start with `overview`, which builds a `JobView` from a job's record and its instances. `phases` gives a job its
 one state. `problems` decides what is wrong with a job, and `fleet_problems` what is wrong with all of them.

@@ -5,12 +5,12 @@ from __future__ import annotations
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._job_rules.fleet import count_workers
+from leaselib._jobs.fleet.members import count_workers
+from leaselib._jobs.wording import remedies
 from leaselib._monitoring import conditions
 from leaselib._monitoring.conditions import MissedSlots
 from leaselib._monitoring.definitions import DefinedJob
 from leaselib._util.clock import to_ms
-from leaselib._wording import remedies
 
 
 class Cause(NamedTuple):

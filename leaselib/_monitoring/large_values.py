@@ -11,9 +11,9 @@ import math
 from collections.abc import Iterable
 from itertools import batched
 
-from leaselib._formats.checkpoints import replace_result
-from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._job_rules.registry import STORED_DEFINITION_KEY
+from leaselib._jobs.definitions.registry import STORED_DEFINITION_KEY
+from leaselib._leases.formats.checkpoints import replace_result
+from leaselib._leases.formats.decoding import DECODE_ERRORS
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._leases.run_input import RunInput

@@ -1,7 +1,7 @@
 """Decide whether all jobs are paused, or only some of them, for `status` and the dashboard.
 
 A pause of all jobs and its resume both write to each live job, so either can stop halfway, as when a web server ends
-the request. The action's mark shows that (see `_job_rules.handler_pauses`). An import and release 2.0.0 write no mark,
+the request. The action's mark shows that (see `_jobs.pauses.entries`). An import and release 2.0.0 write no mark,
 so the jobs that have been read are examined too.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from leaselib._job_rules.handler_pauses import HoldRelease, PausesByHandler
+from leaselib._jobs.pauses.entries import HoldRelease, PausesByHandler
 from leaselib._leases.records import pause_view
 from leaselib._leases.views import Override
 from leaselib._monitoring.views import JobView

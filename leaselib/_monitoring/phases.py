@@ -11,15 +11,15 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Literal
 
-from leaselib._job_rules import run_requests
-from leaselib._job_rules.fleet import Fleet
-from leaselib._job_rules.later_tries import waiting_try
-from leaselib._job_rules.pauses import is_paused
+from leaselib._jobs.fleet.members import Fleet
+from leaselib._jobs.missing.failed_runs import counts_as_failed
+from leaselib._jobs.missing.kinds import is_one_off
+from leaselib._jobs.one_offs import run_requests
+from leaselib._jobs.one_offs.later_tries import waiting_try
+from leaselib._jobs.pauses.effects import is_paused
 from leaselib._leases.metadata import REPAIRED
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.rules.indexes import due_index_times
-from leaselib._missing.failed_runs import counts_as_failed
-from leaselib._missing.kinds import is_one_off
 
 Tab = Literal["waiting", "running", "failed", "finished"]
 

@@ -7,6 +7,8 @@ from datetime import datetime
 from enum import IntEnum, auto
 from typing import NamedTuple
 
+from leaselib._jobs.wording import remedies
+from leaselib._jobs.wording.remedies import NAME_CONFLICT_ADVICE, SCHEDULE_CONFLICT_ADVICE
 from leaselib._leases.metadata import format_skip_count
 from leaselib._leases.records import CANCELLED_PREFIX
 from leaselib._leases.views import Run
@@ -15,8 +17,6 @@ from leaselib._monitoring.rerun_advice import advice_for
 from leaselib._monitoring.timeouts import describe_timeouts
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_time
-from leaselib._wording import remedies
-from leaselib._wording.remedies import NAME_CONFLICT_ADVICE, SCHEDULE_CONFLICT_ADVICE
 
 
 class Status(IntEnum):

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import batched, islice
 from typing import NamedTuple
 
+from leaselib._jobs.missing import edits
+from leaselib._jobs.missing.kinds import is_repaired_by_one_run
+from leaselib._jobs.missing.review import Review
+from leaselib._jobs.missing.work import MissingWork
 from leaselib._leases.records import JobState
-from leaselib._missing import edits
-from leaselib._missing.kinds import is_repaired_by_one_run
-from leaselib._missing.review import Review
-from leaselib._missing.work import MissingWork
 from leaselib._monitoring.failed_slots import JOBS_PER_BATCH, MAX_REVIEWED_JOBS
 from leaselib._monitoring.failures import (
     MISSED,

@@ -12,11 +12,11 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from leaselib._formats.decoding import required, skip_invalid
-from leaselib._formats.entries import Entry
-from leaselib._formats.presence import Instance
-from leaselib._job_rules.fleet import Fleet
-from leaselib._missing.edits import SWEEP_REQUEST
+from leaselib._jobs.fleet.members import Fleet
+from leaselib._jobs.missing.edits import SWEEP_REQUEST
+from leaselib._leases.formats.decoding import required, skip_invalid
+from leaselib._leases.formats.entries import Entry
+from leaselib._leases.formats.presence import Instance
 from leaselib._util.clock import to_ms
 
 ENTRY_NAME = "sweep"

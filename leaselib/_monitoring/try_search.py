@@ -14,8 +14,8 @@ import sys
 from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
-from leaselib._job_rules.later_tries import MAX_DOUBLED_DELAY_MS, is_between_tries, waiting_try
-from leaselib._job_rules.registry import STORED_DEFINITION_KEY
+from leaselib._jobs.definitions.registry import STORED_DEFINITION_KEY
+from leaselib._jobs.one_offs.later_tries import MAX_DOUBLED_DELAY_MS, is_between_tries, waiting_try
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import FindJobs, GetJobStates
 from leaselib._monitoring.definitions import DefinedJob

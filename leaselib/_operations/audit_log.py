@@ -13,9 +13,9 @@ from contextvars import ContextVar
 from operator import attrgetter
 from typing import NamedTuple
 
-from leaselib._formats.audit import ActionRecord, AuditEntry
-from leaselib._formats.decoding import skip_invalid
-from leaselib._formats.entries import Entry, EntryKind
+from leaselib._leases.formats.audit import ActionRecord, AuditEntry
+from leaselib._leases.formats.decoding import skip_invalid
+from leaselib._leases.formats.entries import Entry, EntryKind
 from leaselib._leases.records import optional_time
 from leaselib._leases.requests import MAX_AUDIT_ENTRIES, ListEntries, PutEntry
 from leaselib._operations.storage import BoundStore

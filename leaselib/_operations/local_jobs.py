@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Protocol
 
-from leaselib._config.jobs import Job
-from leaselib._process.registry import WeakRegistry
+from leaselib._jobs.config.jobs import Job
+from leaselib._system.process.registry import WeakRegistry
 
 
 class JobLookup(Protocol):

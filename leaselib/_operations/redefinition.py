@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Protocol
 
-from leaselib._config.callables import is_defined_anew
-from leaselib._config.jobs import Job
-from leaselib._hosts.stack import is_interactive
+from leaselib._jobs.config.callables import is_defined_anew
+from leaselib._jobs.config.jobs import Job
 from leaselib._operations.local_jobs import JobLookup
 from leaselib._operations.storage import BoundStore
+from leaselib._system.hosts.stack import is_interactive
 from leaselib._util.logs import get_logger
 from leaselib.errors import UnknownJobError
 

@@ -1,6 +1,6 @@
 """Put the work in doubt that a store may repeat because it has gone back in time under running instances.
 
-This is the hold of a restore (`_missing.doubt`), for fewer jobs, because the application goes on:
+This is the hold of a restore (`_jobs.missing.doubt`), for fewer jobs, because the application goes on:
 
 - After a brief loss, as in a failover, an instance holds only the one-offs that it has itself completed. So nothing
   waits that still has to run, however long the backlog is.
@@ -13,16 +13,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import batched, chain
 
-from leaselib._job_rules import registry, run_requests
-from leaselib._job_rules.handler_pauses import LastRestore
-from leaselib._job_rules.marks import Rewind
-from leaselib._job_rules.registry import StoredDefinition
+from leaselib._jobs.definitions import registry
+from leaselib._jobs.definitions.registry import StoredDefinition
+from leaselib._jobs.fleet.marks import Rewind
+from leaselib._jobs.missing import doubt
+from leaselib._jobs.missing.kinds import is_one_off
+from leaselib._jobs.one_offs import run_requests
+from leaselib._jobs.pauses.entries import LastRestore
 from leaselib._leases.metadata import Doubt, SavedCheckpoint
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.requests import Cancel, FindJobs, Release, Request
 from leaselib._leases.rules.jobs import with_changes
-from leaselib._missing import doubt
-from leaselib._missing.kinds import is_one_off
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import due_jobs, names_in
 from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore, read_handler_pauses

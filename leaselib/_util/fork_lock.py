@@ -1,6 +1,6 @@
 """A lock that delays forks while another thread does something that a child must not inherit half done.
 
-`_process.fork` makes each fork take this lock, from the time that the first store or scheduler is created.
+`_system.process.fork` makes each fork take this lock, from the time that the first store or scheduler is created.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ def reset_fork_lock() -> None:
     _lock = threading.RLock()
 
 
-# Register the reset here, because a lazy import can hold the lock before `_process.fork` has installed its hooks.
+# Register the reset here, because a lazy import can hold the lock before `_system.process.fork` has installed its
+# hooks.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=reset_fork_lock)

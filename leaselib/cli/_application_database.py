@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from leaselib._hosts import flask_sessions
-from leaselib._hosts.commit_callbacks import Database
-from leaselib._hosts.django import transactions
 from leaselib._operations.storage import BoundStore
+from leaselib._system.hosts import flask_sessions
+from leaselib._system.hosts.commit_callbacks import Database
+from leaselib._system.hosts.django import transactions
 from leaselib.stores import OK, WARNING, Finding
 
 _WHAT = "transactions"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 
 from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.reports.display import describe_deleted_tries, describe_started_tries, pluralize
 from leaselib._monitoring.waiting_tries import WaitingTries, read_waiting_tries
-from leaselib._reports.display import describe_deleted_tries, describe_started_tries, pluralize
 from leaselib.cli._interaction import ProgressDisplay, agrees, confirm
 from leaselib.cli._output import ExitCode, print_error, print_json, print_text
 from leaselib.cli._rendering.waiting_tries import print_waiting_tries

@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram, Metric
 from prometheus_client.registry import Collector
 
 from leaselib import Event, Scheduler
-from leaselib._process import role
+from leaselib._system.process import role
 from leaselib._util import clock
 
 BAD_ENDING_RETENTION_MS = 900_000

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import sentry_sdk
 
 from leaselib import Aborted, RunContext
-from leaselib._hosts.internals import best_effort
-from leaselib._job_rules.registry import handler_name_of
+from leaselib._jobs.definitions.registry import handler_name_of
+from leaselib._system.hosts.internals import best_effort
 from leaselib._util.formatting import escape_surrogates
 from leaselib._util.observers import Observation, observer
 

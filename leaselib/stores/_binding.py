@@ -6,14 +6,14 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from leaselib._formats.entries import Entry
-from leaselib._formats.presence import Instance
-from leaselib._hosts.commit_callbacks import Database
+from leaselib._leases.formats.entries import Entry
+from leaselib._leases.formats.presence import Instance
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import GetJobStates, GetRun, Ping, Request
 from leaselib._leases.views import Run
 from leaselib._operations.hint_listener import HintListener
 from leaselib._operations.storage import BoundStore
+from leaselib._system.hosts.commit_callbacks import Database
 from leaselib.errors import StoreError
 from leaselib.stores._finding import Finding, Usage
 from leaselib.stores._validation import check_slot

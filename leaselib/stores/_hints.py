@@ -1,7 +1,7 @@
 """Send hints without waiting for the store, and define what a connection needs in order to carry them.
 
-A *hint* is a line of text that tells the dedicated workers about a job which can start now. `_formats.hints` writes and
-reads that text. A hint may be lost, because the workers also poll.
+A *hint* is a line of text that tells the dedicated workers about a job which can start now. `_leases.formats.hints`
+writes and reads that text. A hint may be lost, because the workers also poll.
 
 A web process sends hints on an idle connection of its pool, and does not wait for the server's reply. The connection's
 next user reads that reply first. If a hint fails, the process sends none for a while, so that a server or proxy that
@@ -15,7 +15,7 @@ from contextlib import suppress
 from enum import Enum, auto
 from typing import Protocol, runtime_checkable
 
-from leaselib._formats.hints import MAX_MESSAGE_BYTES
+from leaselib._leases.formats.hints import MAX_MESSAGE_BYTES
 from leaselib._util import clock
 from leaselib._util.batching import batched_by_bytes
 from leaselib.stores._connection import Connection, Deadline

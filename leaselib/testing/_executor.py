@@ -7,8 +7,8 @@ from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
-from leaselib._runtime.executor import Executor
-from leaselib._subprocesses.supervisor import Limits
+from leaselib._engine.runtime.executor import Executor
+from leaselib._system.subprocesses.supervisor import Limits
 from leaselib.errors import ConfigurationError
 from leaselib.testing._triggers import Point
 

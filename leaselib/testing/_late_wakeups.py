@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from leaselib._core import ActiveAttempt
+from leaselib._engine.core import ActiveAttempt
 from leaselib._util.logs import get_logger
 from leaselib.errors import ConfigurationError
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from leaselib._config.jobs import Job
-from leaselib._config.stored import find_handler
-from leaselib._runtime.interface import Application
+from leaselib._engine.runtime.interface import Application
+from leaselib._jobs.config.jobs import Job
+from leaselib._jobs.config.stored import find_handler
 from leaselib._util.validation import suggest_name
 from leaselib.errors import UnknownJobError
 

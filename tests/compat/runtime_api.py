@@ -13,8 +13,8 @@ from flask import Flask
 import leaselib
 import leaselib.stores.protocol
 import leaselib.testing
-from leaselib._config.options import JobOptionsDict, StoredOptionsDict, field_name, job_options
-from leaselib._runtime.notifications.pings.sending import PING_EVENTS
+from leaselib._engine.runtime.notifications.pings.sending import PING_EVENTS
+from leaselib._jobs.config.options import JobOptionsDict, StoredOptionsDict, field_name, job_options
 from leaselib.cli import build_parser
 from leaselib.events import EVENT_NAMES
 from leaselib.integrations.flask import Jobs

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from leaselib import At, MemoryStore, open_store
-from leaselib._job_rules.handler_pauses import HOLD
+from leaselib._jobs.pauses.entries import HOLD
 from tests.support.releases import RELEASE_1_2_8, extract_release
 from tests.support.transfer import load
 

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, ConfigurationError, Every
-from leaselib._job_rules.registry import stored_definition_of
+from leaselib._jobs.definitions.registry import stored_definition_of
 from tests.contract.store_driver import JOB
 
 

@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from leaselib import Every, StoreError, overview
-from leaselib._formats.entries import EntryKind
-from leaselib._job_rules.handler_pauses import HOLD, UNFINISHED
+from leaselib._jobs.pauses.entries import HOLD, UNFINISHED
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.metadata import Pause
 from leaselib._leases.requests import PutEntry, UpdateJobMetadata
 from leaselib._monitoring.pause_of_all_jobs import find_pause_of_all_jobs

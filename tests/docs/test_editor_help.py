@@ -6,7 +6,7 @@ import griffe
 import pytest
 
 from leaselib import RunContext
-from leaselib._config.options import JobOptionsDict, StoredOptionsDict
+from leaselib._jobs.config.options import JobOptionsDict, StoredOptionsDict
 from tests.support.programs import PROJECT_ROOT
 
 

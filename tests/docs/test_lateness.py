@@ -5,8 +5,8 @@ import re
 import pytest
 
 from leaselib import Every
-from leaselib._config.options import job_options
-from leaselib._core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms, to_ms
 from tests.docs import pages
 from tests.support.core_scenarios import MINUTE_MS

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from leaselib import At, ConfigurationError, Scheduler
-from leaselib._config.rates import start_gap_ms
+from leaselib._jobs.config.rates import start_gap_ms
 from leaselib.cli import run_command
 from leaselib.stores import RunRefusedError
 from leaselib.testing import Simulation

@@ -9,7 +9,7 @@ import pytest
 from flask import Flask
 
 from leaselib import At
-from leaselib._formats.hints import Hint, decode_hints
+from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
 from tests.support import postgres_servers, redis_servers
 from tests.support.deadlines import deadline

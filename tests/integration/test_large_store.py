@@ -7,10 +7,10 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, __version__
+from leaselib._engine.runtime.housekeeping import overdue, scan
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
 from leaselib._monitoring import failed_slots, listing
-from leaselib._reports import survey, survey_selection
-from leaselib._runtime.housekeeping import overdue, scan
+from leaselib._monitoring.reports import survey, survey_selection
 from leaselib._util.clock import to_ms
 from leaselib.cli import _pages, run_command
 from leaselib.testing import Simulation

@@ -8,8 +8,8 @@ import psycopg
 import pytest
 
 from leaselib import At, Scheduler, open_store
-from leaselib._core.attempts.lifecycle import CompletionRequest
-from leaselib._job_rules.later_tries import waiting_try
+from leaselib._engine.core.attempts.lifecycle import CompletionRequest
+from leaselib._jobs.one_offs.later_tries import waiting_try
 from tests.support.postgres_servers import place, postgres_server, session_url
 from tests.support.stored_runs import run, state_of
 from tests.support.waiting import until

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from leaselib import At, Scheduler, StoredJob, open_store
-from leaselib._core import Coordinator
-from leaselib._core.overlap import Overlap
+from leaselib._engine.core import Coordinator
+from leaselib._engine.core.overlap import Overlap
+from leaselib._engine.runtime.workers import Workers
 from leaselib._leases.requests import Ping
-from leaselib._runtime.workers import Workers
 from leaselib._util.patience import Patience
 from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline

@@ -6,8 +6,8 @@ from unittest import mock
 import pytest
 
 from leaselib import At, overview
+from leaselib._engine.runtime.notifications.alerts.findings import examine
 from leaselib._monitoring.problems import Status, job_problems
-from leaselib._runtime.notifications.alerts.findings import examine
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from tests.support.dashboard import fetch

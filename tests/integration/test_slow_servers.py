@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from leaselib import At, PostgresStore, RedisStore, Scheduler, StoreError
-from leaselib._core import Timing
+from leaselib._engine.core import Timing
 from leaselib._leases import requests
 from leaselib._util.patience import Patience
 from tests.support.postgres_servers import postgres_server

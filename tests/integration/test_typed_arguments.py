@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 import pytest
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoredJob
-from leaselib._job_rules.registry import definition_of_run
+from leaselib._jobs.definitions.registry import definition_of_run
 from leaselib._util.clock import to_ms
 from tests.support.dashboard import fetch
 from tests.support.dashboards import dashboard

@@ -9,8 +9,14 @@ from urllib.parse import urlencode
 import pytest
 
 from leaselib import At, ConfigurationError, MemoryStore, Scheduler, StoredJob
-from leaselib._formats import checkpoints
-from leaselib._formats.checkpoints import decode_payload, decode_value, encode_checkpoint, encode_payload, encode_result
+from leaselib._leases.formats import checkpoints
+from leaselib._leases.formats.checkpoints import (
+    decode_payload,
+    decode_value,
+    encode_checkpoint,
+    encode_payload,
+    encode_result,
+)
 from leaselib._monitoring.large_values import OMITTED
 from leaselib._monitoring.overview import read_views
 from leaselib.cli import main

@@ -1,7 +1,7 @@
 """A `World` with one job, in which all times and slots are seconds after the job's first slot."""
 
 from leaselib import Every
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.harness import START_MS, JobSpec, Work, World
 

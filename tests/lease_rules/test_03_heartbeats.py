@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import ConfigurationError
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
 from tests.lease_rules.one_job import HEARTBEAT, LEASE

@@ -6,7 +6,7 @@ The sections follow the table under "Exceptions to the rules" in `leaselib/docs/
 import pytest
 
 from leaselib import At
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from tests.contract.store_driver import StoreDriver, reported_run
 from tests.lease_rules.one_job import HOUR, LEASE, OneJob, date_of
 from tests.support.core_scenarios import (

@@ -7,7 +7,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from leaselib import Aborted, ConfigurationError, Every, Scheduler
-from leaselib._core.jobs.repair_recorder import RepairRecorder
+from leaselib._engine.core.jobs.repair_recorder import RepairRecorder
 from leaselib._leases.requests import FindJobs
 from leaselib.cli import run_command
 from leaselib.integrations.prometheus import observe

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._core import InstanceState, WorkerCapacity
-from leaselib._core.shared_state import MAX_REPORTED_TRIES
+from leaselib._engine.core import InstanceState, WorkerCapacity
+from leaselib._engine.core.shared_state import MAX_REPORTED_TRIES
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.failing_handlers import find_failing_handlers, reported_tries
 from leaselib._util.clock import to_ms

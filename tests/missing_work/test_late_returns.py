@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from leaselib import At
-from leaselib._runtime.notifications.late_returns import LateReturn
+from leaselib._engine.runtime.notifications.late_returns import LateReturn
 from leaselib._util.suggestions import SUGGESTION, Invocation, invoked_as
 from leaselib.cli import run_command
 from tests.missing_work.minutely_site import CANCELLABLE, FAILURE, Site

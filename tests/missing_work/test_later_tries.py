@@ -11,7 +11,7 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoreError, overview
-from leaselib._job_rules.later_tries import RetryPolicy, waiting_try
+from leaselib._jobs.one_offs.later_tries import RetryPolicy, waiting_try
 from leaselib._util.clock import to_ms
 from leaselib.integrations.flask import Jobs
 from leaselib.integrations.opentelemetry import span

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
-from leaselib._reports import handlers, survey
+from leaselib._monitoring.reports import handlers, survey
 from leaselib._util import clock
 from leaselib.dashboard import _queries
 from tests.missing_work.mail_site import OUTAGE, mail_site

@@ -8,11 +8,11 @@ from itertools import pairwise
 import pytest
 
 from leaselib import At, ConfigurationError, Scheduler
-from leaselib._formats.entries import EntryKind
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from leaselib._monitoring import try_search
 from leaselib._monitoring.listing import JobListing
-from leaselib._reports import waiting_tries as screens
+from leaselib._monitoring.reports import waiting_tries as screens
 from leaselib.dashboard._actions import tries as dashboard_actions
 from tests.missing_work.mail_site import MINUTE, OUTAGE, mail_site
 from tests.support.dashboard import fetch, submit_form

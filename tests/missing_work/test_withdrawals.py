@@ -11,8 +11,8 @@ from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
 
 from leaselib import At, Every, StoreError, UnknownJobError, overview
-from leaselib._job_rules import registry
-from leaselib._job_rules.later_tries import RetryPolicy
+from leaselib._jobs.definitions import registry
+from leaselib._jobs.one_offs.later_tries import RetryPolicy
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.stored_jobs.put_planning import plan_delete
 from leaselib._util.clock import from_ms

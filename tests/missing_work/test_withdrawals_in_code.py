@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib import Scheduler
+from leaselib._jobs.missing import doubt
 from leaselib._leases.metadata import Doubt
-from leaselib._missing import doubt
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection
 from leaselib._operations.updates import update_job

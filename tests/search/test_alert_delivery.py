@@ -14,9 +14,9 @@ from typing import NamedTuple
 import pytest
 
 from leaselib import Event
-from leaselib._runtime.notifications.alerts.policy import Alerts
-from leaselib._runtime.notifications.alerts.texts import Incident
-from leaselib._runtime.notifications.listeners import Listeners
+from leaselib._engine.runtime.notifications.alerts.policy import Alerts
+from leaselib._engine.runtime.notifications.alerts.texts import Incident
+from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._util import clock
 from leaselib._util.patience import note_reply
 from leaselib.stores import Deadline

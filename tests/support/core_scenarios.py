@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from leaselib._core import ActiveAttempt
+from leaselib._engine.core import ActiveAttempt
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.harness import START_MS, Delivery, Instance, JobSpec, SentRequest, Work, World, spec

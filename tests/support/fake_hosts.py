@@ -7,8 +7,8 @@ from types import ModuleType
 
 import pytest
 
-from leaselib._hosts import internals
-from leaselib._process import registry
+from leaselib._system.hosts import internals
+from leaselib._system.process import registry
 
 
 def call_through(stack, function, /, **variables):

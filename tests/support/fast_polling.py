@@ -2,9 +2,9 @@
 
 from functools import partial
 
-from leaselib._core.timing import Timing
-from leaselib._runtime.engine import Engine
-from leaselib._runtime.settings import RuntimeSettings
+from leaselib._engine.core.timing import Timing
+from leaselib._engine.runtime.engine import Engine
+from leaselib._engine.runtime.settings import RuntimeSettings
 
 
 def override_timing(scheduler, **intervals):

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 from unittest import mock
 
 from leaselib import Scheduler
-from leaselib._formats.hints import Hint
-from leaselib._hosts import web_requests
+from leaselib._leases.formats.hints import Hint
+from leaselib._system.hosts import web_requests
 from tests.support.waiting import until
 
 RARE_POLLS = {"poll_interval": "1h", "heartbeat": "1h", "lease": "3h"}

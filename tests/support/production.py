@@ -94,7 +94,7 @@ def read_in_listener(event):
     record_read("listener", -{jobs} - 1)
 """
 SHORT_IDLE_TIME = """
-from leaselib._runtime.settings import DEFAULT_SETTINGS
+from leaselib._engine.runtime.settings import DEFAULT_SETTINGS
 
 assert DEFAULT_SETTINGS.worker_idle_s
 object.__setattr__(DEFAULT_SETTINGS, "worker_idle_s", {idle_s})

@@ -83,6 +83,26 @@ MOVED_IN_2_1 = [
     ("_monitoring/display.py", "_reports/display.py"),
     ("_monitoring/remedies.py", "_wording/remedies.py"),
 ]
+MOVED_IN_2_2 = [
+    ("_config", "_jobs/config"),
+    ("_core", "_engine/core"),
+    ("_formats", "_leases/formats"),
+    ("_hosts", "_system/hosts"),
+    ("_job_rules", "_jobs/definitions"),
+    ("_job_rules", "_jobs/one_offs"),
+    ("_job_rules/fleet.py", "_jobs/fleet/members.py"),
+    ("_job_rules/handler_pauses.py", "_jobs/pauses/entries.py"),
+    ("_job_rules/pause_plans.py", "_jobs/pauses/plans.py"),
+    ("_job_rules/pauses.py", "_jobs/pauses/effects.py"),
+    ("_missing", "_jobs/missing"),
+    ("_process", "_system/process"),
+    ("_reports", "_monitoring/reports"),
+    ("_runtime", "_engine/runtime"),
+    ("_subprocesses", "_system/subprocesses"),
+    ("_transactions", "_operations/transactions"),
+    ("_transfer", "_operations/transfer"),
+    ("_wording", "_jobs/wording"),
+]
 _MODULE_ALIAS = "sys.modules[__name__] = moved"
 _PACKAGE_ALIAS = "def __getattr__(name): return getattr(moved, name)"
 
@@ -107,8 +127,10 @@ def _extract_once(commit: str) -> Path:
     package = target / "leaselib"
     if not (package / "_leases").exists():
         _add_later_module_names(package, MOVED_IN_2_0)
-    if not (package / "_formats").exists():
-        _add_later_module_names(package, MOVED_IN_2_1)
+    if not (package / "_engine").exists():
+        if not (package / "_formats").exists():
+            _add_later_module_names(package, MOVED_IN_2_1)
+        _add_later_module_names(package, MOVED_IN_2_2)
     return target
 
 

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 from functools import partial
 
 from leaselib import Every, MemoryStore, Scheduler
-from leaselib._runtime.engine import Engine
-from leaselib._runtime.settings import RuntimeSettings
+from leaselib._engine.runtime.engine import Engine
+from leaselib._engine.runtime.settings import RuntimeSettings
 from leaselib.events import EVENT_NAMES
 from tests.support.waiting import until
 

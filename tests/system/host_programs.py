@@ -3,7 +3,7 @@
 PROGRAMS = {
     "web.py": """
 import sys
-from leaselib._hosts import request_limit
+from leaselib._system.hosts import request_limit
 from tests.support import instance_program
 request_limit.MAX_RECYCLING_DELAY_MS = 1000
 app = instance_program.make_app()

@@ -11,8 +11,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, Scheduler
-from leaselib._core import rewind_watch
-from leaselib._job_rules.marks import KEPT_MARKS, Mark, lost_marks
+from leaselib._engine.core import rewind_watch
+from leaselib._jobs.fleet.marks import KEPT_MARKS, Mark, lost_marks
 from leaselib._leases.requests import Ping
 from leaselib.cli import main
 from tests.support.harness import World, spec

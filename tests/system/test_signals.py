@@ -311,7 +311,7 @@ def test_disabled_scheduler_logs_the_reason_and_starts_nothing(tmp_path, monkeyp
 
 WINDOWS_SIGNALS = """
 import importlib
-from leaselib._process import signals
+from leaselib._system.process import signals
 
 signal.SIGBREAK = signal.SIGUSR1  # Like SIGBREAK, it ends the process by default.
 importlib.reload(signals)
@@ -362,11 +362,11 @@ SIGNAL_DURING_IMPORT = """
 @pytest.mark.parametrize(
     ("module", "call"),
     [
-        ("leaselib._core", "scheduler.run_forever()"),
-        ("leaselib._core", "main(['worker', 'app'])"),
+        ("leaselib._engine.core", "scheduler.run_forever()"),
+        ("leaselib._engine.core", "main(['worker', 'app'])"),
         ("colorsys", "main(['worker', 'app'])"),
         ("colorsys", "main(['worker', 'careless'])"),
-        ("leaselib._core", "main(['cron', '--tz=UTC', 'memory://', 'crontab'])"),
+        ("leaselib._engine.core", "main(['cron', '--tz=UTC', 'memory://', 'crontab'])"),
     ],
 )
 def test_signal_while_starting_ends_the_program_normally(tmp_path, module, call, name):

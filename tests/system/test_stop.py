@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from leaselib import Aborted, Every
-from leaselib._config.options import default_workers
+from leaselib._jobs.config.options import default_workers
 from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import Heartbeat
 from tests.support.cluster import HEARTBEAT_S, OPTIONS, SLACK_S, intercept_requests, once_in

@@ -17,7 +17,7 @@ from django.conf import settings
 from django.db import connection, connections, transaction
 
 from leaselib import At, Cron, Scheduler
-from leaselib._hosts import internals
+from leaselib._system.hosts import internals
 from leaselib.testing import FakeContext, Simulation
 
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})

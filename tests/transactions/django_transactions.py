@@ -16,9 +16,9 @@ from django.db import connection, connections, transaction
 from django.test import TestCase
 
 from leaselib import At, ConfigurationError, Every, Scheduler, StoreError, open_store
-from leaselib._hosts.django.transactions import describe_database
 from leaselib._monitoring.single_job import read_view
-from leaselib._transactions import hosts
+from leaselib._operations.transactions import hosts
+from leaselib._system.hosts.django.transactions import describe_database
 from leaselib.testing import Simulation
 
 SQLITE = "django.db.backends.sqlite3"

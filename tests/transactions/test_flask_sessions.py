@@ -23,7 +23,7 @@ from sqlalchemy.exc import IntegrityError
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from leaselib import At, ConfigurationError, Scheduler, StoreError, open_store
-from leaselib._hosts import flask_sessions, web_requests
+from leaselib._system.hosts import flask_sessions, web_requests
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import FakeContext, Simulation
 from tests.support.postgres_servers import postgres_server

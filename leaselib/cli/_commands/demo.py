@@ -14,7 +14,7 @@ import argparse
 import sys
 from contextlib import redirect_stdout
 
-from leaselib._reports.display import pluralize
+from leaselib._monitoring.reports.display import pluralize
 from leaselib.cli import _arguments
 from leaselib.cli._demo.application import HEARTBEAT_S, LEASE_S, STEPS
 from leaselib.cli._demo.checks import HANDOVER, TAKEOVER, Check, evaluate

@@ -16,7 +16,7 @@ import itertools
 import math
 import shutil
 
-from leaselib._reports.survey import Surveyor
+from leaselib._monitoring.reports.survey import Surveyor
 from leaselib._util import clock
 from leaselib._util.formatting import format_time
 from leaselib.cli import _arguments

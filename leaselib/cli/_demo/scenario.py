@@ -13,8 +13,8 @@ from contextlib import ExitStack, closing
 from datetime import timedelta
 from pathlib import Path
 
+from leaselib._monitoring.reports.display import format_state, lease_left_s, lease_state
 from leaselib._monitoring.views import ProgressView
-from leaselib._reports.display import format_state, lease_left_s, lease_state
 from leaselib._util import clock
 from leaselib._util.formatting import format_duration
 from leaselib.cli._demo.application import DATABASE_NAME, STEPS

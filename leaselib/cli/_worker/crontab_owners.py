@@ -15,8 +15,8 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from leaselib._formats.presence import Instance
-from leaselib._job_rules.registry import registration_of, registrations_of
+from leaselib._jobs.definitions.registry import registration_of, registrations_of
+from leaselib._leases.formats.presence import Instance
 from leaselib._leases.records import JobState
 from leaselib._util import clock, threads
 from leaselib._util.user import current_user

@@ -19,8 +19,8 @@ from functools import partial
 from importlib import import_module
 from typing import NoReturn, TextIO
 
-from leaselib._hosts.app_threads import pool_threads, serving_threads
-from leaselib._process import shutdown
+from leaselib._system.hosts.app_threads import pool_threads, serving_threads
+from leaselib._system.process import shutdown
 from leaselib._util import clock, threads
 from leaselib.cli._output import ExitCode, print_error
 

@@ -11,7 +11,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 
-from leaselib._runtime.health import Health
+from leaselib._engine.runtime.health import Health
 from leaselib._util import threads
 from leaselib.errors import StoreError
 

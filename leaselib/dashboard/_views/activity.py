@@ -10,9 +10,9 @@ import math
 from collections.abc import Sequence
 from datetime import datetime
 
-from leaselib._formats.tallies import BUCKET_MS
+from leaselib._leases.formats.tallies import BUCKET_MS
 from leaselib._monitoring.listing import JobCount
-from leaselib._reports.activity import Activity, HandlerHistory
+from leaselib._monitoring.reports.activity import Activity, HandlerHistory
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import absolute_time, format_age
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from datetime import datetime
 
 from leaselib._leases.views import Run
+from leaselib._monitoring.reports.display import CANCEL_WARNING
+from leaselib._monitoring.reports.gaps import Gap
 from leaselib._monitoring.views import JobView
-from leaselib._reports.display import CANCEL_WARNING
-from leaselib._reports.gaps import Gap
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._snapshots import is_one_off

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from leaselib._reports.display import FINDING_LABELS, worst_first
+from leaselib._monitoring.reports.display import FINDING_LABELS, worst_first
 from leaselib.dashboard._html import element, join
 from leaselib.dashboard._queries import StoreReport
 from leaselib.dashboard._views import graphics

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from leaselib._monitoring.failures import FailureGroup
-from leaselib._reports.display import pluralize
+from leaselib._monitoring.reports.display import pluralize
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._html import Html, element
 from leaselib.dashboard._views.components import note

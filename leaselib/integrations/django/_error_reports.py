@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from django.views import debug
 
-from leaselib._hosts.internals import best_effort
+from leaselib._system.hosts.internals import best_effort
 
 _SECRET_NAMES = ("URL", "TEST_URL", "DATABASE", "PING")
 """The keys of `LEASELIB` that can hold a secret. DATABASE should be an alias, but may be a URL by mistake."""

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from leaselib._reports.store_clock import ClockReading
+from leaselib._monitoring.reports.store_clock import ClockReading
 from leaselib._util.clock import from_ms
 from leaselib.cli._commands import check
 from leaselib.cli._commands.check import check_clock, check_time_zones, check_write_latency

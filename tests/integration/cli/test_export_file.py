@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import At, MemoryStore
 from leaselib._leases.records import epoch_ms
-from leaselib._transfer.codec import encode_line
-from leaselib._transfer.items import Header
+from leaselib._operations.transfer.codec import encode_line
+from leaselib._operations.transfer.items import Header
 from tests.support.transfer import export
 
 

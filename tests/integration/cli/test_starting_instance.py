@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import Scheduler
-from leaselib._core.timing import Timing
+from leaselib._engine.core.timing import Timing
 from leaselib._operations.manual_runs import registration
 from leaselib._operations.manual_runs.registration import FIRST_REPORT_DELAY_MS
 from leaselib._util import clock

@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Scheduler, SQLiteStore
-from leaselib._formats.entries import EntryKind
-from leaselib._formats.tallies import BUCKET_MS, Tally, encode_tallies
+from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.formats.tallies import BUCKET_MS, Tally, encode_tallies
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._util.clock import to_ms
 from leaselib.cli import main

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import At
-from leaselib._formats.audit import ActionRecord
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
+from leaselib._leases.formats.audit import ActionRecord
 from leaselib._operations import audit_log
-from leaselib._runtime.housekeeping.overdue import find_overdue
 from leaselib.cli import run_command
 from leaselib.cli._commands import audit
 from tests.support.job_records import HOUR

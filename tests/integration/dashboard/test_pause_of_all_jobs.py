@@ -6,8 +6,8 @@ from itertools import product
 import pytest
 
 from leaselib import At, Every
-from leaselib._formats.entries import EntryKind
-from leaselib._job_rules.handler_pauses import UNFINISHED
+from leaselib._jobs.pauses.entries import UNFINISHED
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from tests.support.dashboard import fetch, forms_for, submit_form
 from tests.support.dashboards import dashboard

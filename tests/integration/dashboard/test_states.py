@@ -9,13 +9,13 @@ from urllib.parse import unquote
 import pytest
 
 from leaselib import At, Every
-from leaselib._formats.checkpoints import DISCARDED_PAYLOAD
-from leaselib._formats.limits import HandlerLimits
+from leaselib._leases.formats.checkpoints import DISCARDED_PAYLOAD
+from leaselib._leases.formats.limits import HandlerLimits
 from leaselib._leases.metadata import LaterTry
 from leaselib._leases.requests import Finish
 from leaselib._monitoring.phases import Phase
+from leaselib._monitoring.reports import survey
 from leaselib._operations.selection import Selection
-from leaselib._reports import survey
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.dashboard._addresses import HANDLER_ROUTES

@@ -23,7 +23,7 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.json import normalize_json
 
 from leaselib import ConfigurationError, StoreError
-from leaselib._runtime.notifications.listeners import Listeners
+from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib.testing import Simulation
 from tests.support.waiting import until
 

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from leaselib import PostgresStore, StoreError
-from leaselib._formats.hints import Hint, decode_hints
+from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
 from leaselib.stores._connection import Deadline
 from leaselib.stores.postgres._session import Session

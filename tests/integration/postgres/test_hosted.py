@@ -13,10 +13,10 @@ import psycopg
 import pytest
 
 from leaselib import At, ConfigurationError, Scheduler, StoreError
-from leaselib._core import Timing
+from leaselib._engine.core import Timing
+from leaselib._engine.runtime.engine import Engine
+from leaselib._engine.runtime.settings import RuntimeSettings
 from leaselib._leases.store_errors import RejectionError
-from leaselib._runtime.engine import Engine
-from leaselib._runtime.settings import RuntimeSettings
 from leaselib.cli import main
 from leaselib.stores import ERROR, OK, WARNING
 from leaselib.stores.postgres import grants_sql

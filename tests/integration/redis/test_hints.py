@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from leaselib import StoreError
-from leaselib._formats.hints import Hint
+from leaselib._leases.formats.hints import Hint
 from leaselib.stores import _hints
 from leaselib.stores.redis._errors import ACL_RULES
 from leaselib.stores.redis._hints import HINT_ACL_RULES

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Scheduler, StoredJob, StoreError
-from leaselib._runtime.notifications.alerts.texts import _describe_store_error
+from leaselib._engine.runtime.notifications.alerts.texts import _describe_store_error
 from leaselib.cli import main, run_command
 from leaselib.stores.redis._errors import how_to_free_memory
 from leaselib.testing import Simulation

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from leaselib import Every, Scheduler, SQLiteStore
-from leaselib._process import fork
+from leaselib._system.process import fork
 from tests.integration.sqlite.sqlite_files import (
     CHILD_TIMEOUT_S,
     check_integrity,

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import Scheduler, SQLiteStore
-from leaselib._reports.store_clock import read_clock
+from leaselib._monitoring.reports.store_clock import read_clock
 from leaselib._util import clock
 from tests.support.sql_stores import (
     RARELY,

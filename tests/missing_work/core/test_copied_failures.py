@@ -3,15 +3,15 @@
 import pytest
 
 from leaselib import At, Every, overview
+from leaselib._jobs.missing import edits
 from leaselib._leases.metadata import MAX_MISSING_RANGES
 from leaselib._leases.requests import FindJobs, GetRun, UpdateJobMetadata
-from leaselib._missing import edits
+from leaselib._monitoring.reports.gaps import find_gaps
 from leaselib._operations.repair.execution import PlannedRepair
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import read_state, walk_index
-from leaselib._reports.gaps import find_gaps
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import Delivery, Work, World

@@ -8,10 +8,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from leaselib import At, Cron, Every, Schedule, Scheduler
+from leaselib._jobs.wording.missing_work import LOST_IN_PAUSE
 from leaselib._leases.metadata import run_requests_of
 from leaselib._leases.requests import ClaimRequest, FindJobs, GetJobStates, UpdateJobMetadata
 from leaselib._util.clock import from_ms, to_ms
-from leaselib._wording.missing_work import LOST_IN_PAUSE
 from leaselib.cli import main
 from leaselib.testing import Simulation
 from tests.support.harness import START_MS, World, spec

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.planner import overlapped_times
+from leaselib._engine.core.planner import overlapped_times
 from leaselib._leases.records import PastAttempt, RunRecord
 from tests.support.harness import spec
 

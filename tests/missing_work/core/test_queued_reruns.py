@@ -94,7 +94,7 @@ def test_deleting_a_job_drops_the_request_of_its_running_rerun():
 
 @pytest.mark.parametrize(("overlap", "limit", "claims"), [("skip", 500, 1), ("allow", 500, 5), ("allow", 3, 3)])
 def test_number_of_claims_for_queued_reruns_is_bounded(overlap, limit, claims, monkeypatch):
-    monkeypatch.setattr("leaselib._core.jobs.run_requests.MAX_QUEUED_REQUESTS", limit)
+    monkeypatch.setattr("leaselib._engine.core.jobs.run_requests.MAX_QUEUED_REQUESTS", limit)
     world, a = after_downtime("code", 6, overlap=overlap)
     world.work = lambda *_: Work(MINUTE_MS)
     for name in "wxyz":  # Their catch-up runs occupy all workers.

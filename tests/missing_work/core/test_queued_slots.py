@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every, StoreError
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.missing_work.store_world import store_world
 from tests.support import stored_runs

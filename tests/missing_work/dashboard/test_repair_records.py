@@ -5,12 +5,12 @@ from unittest import mock
 import pytest
 
 from leaselib import At
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._monitoring import listing
 from leaselib._operations.repair.record import RECORD_KINDS, Repair
 from leaselib._operations.selection import Selection
-from leaselib._runtime.housekeeping.overdue import find_overdue
 from tests.support.dashboard import follow, forms_for, submit_form
 from tests.support.repairs import queue_missing
 

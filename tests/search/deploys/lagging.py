@@ -10,7 +10,7 @@ from random import Random
 from typing import NamedTuple
 
 from leaselib import At, Every
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.search.deploys.trial import Outcome
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request, spec

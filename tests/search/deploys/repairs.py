@@ -11,7 +11,7 @@ from random import Random
 from typing import NamedTuple
 
 from leaselib import Every
-from leaselib._core import CodeJob
+from leaselib._engine.core import CodeJob
 from leaselib._operations.repair.execution import PlannedRepair
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection

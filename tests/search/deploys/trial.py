@@ -8,9 +8,9 @@ from random import Random
 from typing import NamedTuple
 
 from leaselib import overview
-from leaselib._config.options import job_options
-from leaselib._core import InstanceState, Timing, WorkerCapacity
-from leaselib._core.state.capacity import Reservation, Source
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core.state.capacity import Reservation, Source
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.search.deploys.plan import make_plan
 from tests.support.harness import Delivery, JobSpec, Work, World, lost_request, lost_response

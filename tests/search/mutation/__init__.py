@@ -12,7 +12,7 @@ To add a bug, use `edit` to replace text in a Python function, in Lua or in SQL,
 mutmut, from the `dev` group, finds further gaps. It makes one small change at a time to the Python code of the lease
 rules, the core or the runtime. A full run takes hours, and continues if restarted; delete `.mutants` to start over.
 
-    mutmut run "leaselib._core.planner.*"
+    mutmut run "leaselib._engine.core.planner.*"
     mutmut results
     mutmut show NAME
 

@@ -1,7 +1,7 @@
 """Register deliberate bugs.
 
-A target is a name such as `_core.coordinator:Coordinator.stop`. It is resolved when the bug is installed, so a change
-in the product fails only the affected bugs.
+A target is a name such as `_engine.core.coordinator:Coordinator.stop`. It is resolved when the bug is installed, so a
+change in the product fails only the affected bugs.
 """
 
 import hashlib

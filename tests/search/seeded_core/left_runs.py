@@ -2,7 +2,7 @@
 
 import math
 
-from leaselib._core.timing import Timing
+from leaselib._engine.core.timing import Timing
 from tests.search.seeded_core.injector import REQUEST_WAIT_MS
 from tests.support.harness import START_MS
 

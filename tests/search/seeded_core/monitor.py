@@ -5,7 +5,7 @@ import math
 from collections import Counter
 from itertools import pairwise
 
-from leaselib._core import AttemptState
+from leaselib._engine.core import AttemptState
 from leaselib.errors import StoreError
 from tests.search.seeded_core.network import MAX_LATENCY_MS
 from tests.search.seeded_core.plan import MAX_REQUEST_MS

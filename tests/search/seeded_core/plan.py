@@ -162,7 +162,7 @@ class Plan:
         tolerates_slowness: Whether the leases are long enough, and the other faults few enough, for work to go on
             during a slow spell.
         tolerates_rejections: Whether the only faults are rejections that the leases must outlast.
-        overlaps: Whether instances split even a few threads between two batches. See `_core.overlap`.
+        overlaps: Whether instances split even a few threads between two batches. See `_engine.core.overlap`.
     """
 
     seed: int

@@ -7,7 +7,7 @@ rejections of any length to another plan, so that only safety and the recovery c
 from dataclasses import replace
 from random import Random
 
-from leaselib._core.timing import Timing
+from leaselib._engine.core.timing import Timing
 from tests.search.seeded_core.plan import REJECTION, Fault, Host, JobPlan, Plan
 from tests.support.history import Violation
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from leaselib._core.claims.previews import Contention
+from leaselib._engine.core.claims.previews import Contention
 from tests.search.seeded_core import generator, runner
 from tests.search.seeded_core.real_store import check_plan_on
 from tests.search.seeded_core.timeline import relative_times

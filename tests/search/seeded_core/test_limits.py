@@ -2,8 +2,8 @@
 
 import pytest
 
-from leaselib._core.limits.places import Places
-from leaselib._core.state.capacity import SharedLimit
+from leaselib._engine.core.limits.places import Places
+from leaselib._engine.core.state.capacity import SharedLimit
 from tests.search.seeded_core.limits import run_history, violations
 
 

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from leaselib._core import Coordinator
+from leaselib._engine.core import Coordinator
 from tests.search.seeded_core import generator
 from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.test_bursts import burst_plan

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from leaselib._core.claims.takeover import Takeovers
+from leaselib._engine.core.claims.takeover import Takeovers
 from tests.search.seeded_core import pairs
 from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.cluster import Cluster

@@ -30,9 +30,9 @@ def to_ms(instant):
 
 
 def shrink_timeouts(scheduler):
-    from leaselib._core import Timing
-    from leaselib._runtime.engine import Engine
-    from leaselib._runtime.settings import RuntimeSettings
+    from leaselib._engine.core import Timing
+    from leaselib._engine.runtime.engine import Engine
+    from leaselib._engine.runtime.settings import RuntimeSettings
 
     timing = Timing(
         poll_interval_ms=50,

@@ -4,7 +4,7 @@ from collections import defaultdict
 from dataclasses import replace
 
 from leaselib import At
-from leaselib._config.options import JobOptionsDict, job_options
+from leaselib._jobs.config.options import JobOptionsDict, job_options
 from tests.support.history import JobProfile
 from tests.support.history.audit import UNLIMITED_MS
 

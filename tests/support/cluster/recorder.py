@@ -5,7 +5,7 @@ import threading
 import time
 
 from leaselib import open_store
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import to_ms
 from leaselib.events import EVENT_NAMES
 from tests.support import history

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from leaselib._config.options import JobOptions, job_options
+from leaselib._jobs.config.options import JobOptions, job_options
 from leaselib._util.clock import from_ms
 from leaselib.schedules import Every, Schedule
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from leaselib import At, Every, Store, StoreError
-from leaselib._runtime.housekeeping.overdue import find_overdue
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from tests.support import history
 from tests.support.cluster import Cluster

@@ -171,7 +171,7 @@ def test_crontab_as_pid_1_collects_daemons(start_python, tmp_path):
     if not shutil.which("unshare") or subprocess.run([*container, "true"], check=False).returncode != 0:
         container = []  # Imitate PID 1 with a subreaper, which inherits orphans in the same way.
     program = (
-        "import os, signal, sys; from leaselib.cli import main; from leaselib._subprocesses import posix\n"
+        "import os, signal, sys; from leaselib.cli import main; from leaselib._system.subprocesses import posix\n"
         "if os.getpid() != 1: posix._adopt_orphans(); os.getpid = lambda: 1\n"
         "main(['cron', 'sqlite:///jobs.db', 'crontab', '--tz=UTC'])"
     )

@@ -139,7 +139,7 @@ def run_faults(url, index):
 def test_commands_of_two_attempts_never_overlap(tmp_path, monkeypatch):
     require_program("flock")
     monkeypatch.setenv("PYTHONPATH", str(PROJECT_ROOT))  # The server preloads modules, so that restarts are fast.
-    multiprocessing.set_forkserver_preload([__name__, "leaselib.stores.redis", "leaselib._runtime.engine"])
+    multiprocessing.set_forkserver_preload([__name__, "leaselib.stores.redis", "leaselib._engine.runtime.engine"])
     with CLUSTER_STORES["redis"](tmp_path) as url, closing(open_store(url)) as store, ThreadPoolExecutor(JOBS) as pool:
         store.ping()
         journals = list(pool.map(run_faults, [url] * JOBS, range(JOBS)))

@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from leaselib._subprocesses import supervisor
-from leaselib._subprocesses.messages import CommandSpec
+from leaselib._system.subprocesses import supervisor
+from leaselib._system.subprocesses.messages import CommandSpec
 from leaselib._util import threads
 from tests.system.commands.helpers import POSIX_ONLY
 

@@ -16,7 +16,7 @@ UWSGI = "pyuwsgi --master --enable-threads --die-on-term --http-socket 127.0.0.1
 NO_JOBS, LATE_CHANGE = "No jobs run yet", "will not see"
 SHORT_WAIT = """
 import probe
-from leaselib._process import receipt
+from leaselib._system.process import receipt
 receipt.WAIT_S = 6
 check = receipt.StartReceipt._check
 receipt.StartReceipt._check = lambda self: (check(self), probe.record("checked"))

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from leaselib._config.callables import is_defined_anew
+from leaselib._jobs.config.callables import is_defined_anew
 
 
 def define_sync(namespace):

@@ -1,6 +1,6 @@
 """Which parameter of a handler receives the run context."""
 
-from leaselib._config.context_placement import Placement, asks_for_context, has_required_parameters, place_among
+from leaselib._jobs.config.context_placement import Placement, asks_for_context, has_required_parameters, place_among
 
 
 def test_builtin_without_a_signature_gets_no_context():

@@ -2,9 +2,9 @@
 
 import pytest
 
-from leaselib._config.handlers import UnboundHandler
-from leaselib._config.options import job_options
-from leaselib._config.stored import StoredHandler
+from leaselib._jobs.config.handlers import UnboundHandler
+from leaselib._jobs.config.options import job_options
+from leaselib._jobs.config.stored import StoredHandler
 
 
 @pytest.mark.parametrize(

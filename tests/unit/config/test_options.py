@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from leaselib._config.options import JobOptionsDict, default_workers, job_options
+from leaselib._jobs.config.options import JobOptionsDict, default_workers, job_options
 from leaselib._util.validation import MAX_DURATION_MS, check_choice, check_int, duration_ms
 from leaselib.errors import ConfigurationError, LeaselibError
 

@@ -8,8 +8,8 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib import ConfigurationError, MemoryStore, Scheduler
-from leaselib._config.ping_services import slugify
-from leaselib._config.ping_urls import ping_urls
+from leaselib._jobs.config.ping_services import slugify
+from leaselib._jobs.config.ping_urls import ping_urls
 
 RUN_ID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 

@@ -3,9 +3,9 @@
 import dataclasses
 
 from leaselib import At
-from leaselib._core import CodeJob
-from leaselib._core.claims import takeover
-from leaselib._core.claims.slots import RETRY_MS
+from leaselib._engine.core import CodeJob
+from leaselib._engine.core.claims import takeover
+from leaselib._engine.core.claims.slots import RETRY_MS
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import (
     LEASE_MS,

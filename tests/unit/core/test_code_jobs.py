@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._missing.work import MissingWork
+from leaselib._jobs.missing.work import MissingWork
 from leaselib._util.clock import from_ms
 from tests.support import stored_runs
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, locked, without_catch_up

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from leaselib import At
-from leaselib._core.claims.previews import MAX_PREVIEWED_CLAIMS
+from leaselib._engine.core.claims.previews import MAX_PREVIEWED_CLAIMS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._leases.metadata import RunRequest
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms

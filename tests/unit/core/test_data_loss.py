@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import Every
-from leaselib._config.options import job_options
-from leaselib._core import InstanceState, WorkerCapacity
-from leaselib._core.claims.sender import PREDATES_RESET
+from leaselib._engine.core import InstanceState, WorkerCapacity
+from leaselib._engine.core.claims.sender import PREDATES_RESET
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import LEASE_MS, SLOT_MS
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_response, spec

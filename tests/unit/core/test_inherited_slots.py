@@ -3,8 +3,8 @@
 import pytest
 
 from leaselib import Every
-from leaselib._config.options import job_options
-from leaselib._core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.attempts.leases import STALLED
+from leaselib._engine.core.attempts.leases import STALLED
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (
     DEADLINE_MS,

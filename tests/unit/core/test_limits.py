@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._formats.limits import turn_record_name
+from leaselib._leases.formats.limits import turn_record_name
 from leaselib._leases.requests import DeleteExpiredJob, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib._util.validation import could_name_job

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import At, Every, overview
-from leaselib._core import InstanceState, Timing, WorkerCapacity
-from leaselib._core.io import outbox
-from leaselib._core.jobs import loading
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core.io import outbox
+from leaselib._engine.core.jobs import loading
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError

@@ -5,8 +5,8 @@ import itertools
 import pytest
 
 from leaselib import At
-from leaselib._core import CodeJob, InstanceState, WorkerCapacity
-from leaselib._core.shared_state import MAX_HUNG_HANDLERS
+from leaselib._engine.core import CodeJob, InstanceState, WorkerCapacity
+from leaselib._engine.core.shared_state import MAX_HUNG_HANDLERS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import (

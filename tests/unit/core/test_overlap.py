@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At
-from leaselib._core import InstanceState, WorkerCapacity
+from leaselib._engine.core import InstanceState, WorkerCapacity
 from leaselib._util.clock import from_ms
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.jobs.loading import MAX_JOBS_PER_QUERY
+from leaselib._engine.core.jobs.loading import MAX_JOBS_PER_QUERY
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import ACTION_POLL_MS, LEASE_MS, create_dead_run

@@ -3,7 +3,7 @@
 import dataclasses
 
 from leaselib import Cron, Every
-from leaselib._core.claims.slots import ZONE_MISMATCH
+from leaselib._engine.core.claims.slots import ZONE_MISMATCH
 from leaselib._leases.records import ClaimResponse
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from leaselib._core import ActiveAttempt, InstanceState, WorkerCapacity
+from leaselib._engine.core import ActiveAttempt, InstanceState, WorkerCapacity
 from tests.support.core_scenarios import HEARTBEAT_MS, SLOT_MS
 from tests.support.harness import (
     START_MS,

@@ -2,8 +2,8 @@
 
 import pytest
 
-from leaselib._core.claims.slots import RETRY_MS
-from leaselib._core.jobs import run_requests
+from leaselib._engine.core.claims.slots import RETRY_MS
+from leaselib._engine.core.jobs import run_requests
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS, RunRequest, run_requests_of
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms

@@ -5,9 +5,9 @@ import dataclasses
 import pytest
 
 from leaselib import At
-from leaselib._core import InstanceState, WorkerCapacity
-from leaselib._core.attendance import DOWNTIME_MS
-from leaselib._core.shared_state import MAX_HUNG_HANDLERS, SLOW_BATCH_MS
+from leaselib._engine.core import InstanceState, WorkerCapacity
+from leaselib._engine.core.attendance import DOWNTIME_MS
+from leaselib._engine.core.shared_state import MAX_HUNG_HANDLERS, SLOW_BATCH_MS
 from leaselib._leases.metadata import RunRequest
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms

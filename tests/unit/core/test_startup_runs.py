@@ -5,8 +5,8 @@ import weakref
 import pytest
 
 from leaselib import At
-from leaselib._core.claims.startup import RECHECK_MS, TOGETHER_MS
-from leaselib._core.shared_state import MAX_HUNG_HANDLERS
+from leaselib._engine.core.claims.startup import RECHECK_MS, TOGETHER_MS
+from leaselib._engine.core.shared_state import MAX_HUNG_HANDLERS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, create_dead_run, create_finished_run, hourly, without_catch_up

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._core import shared_state
-from leaselib._core.stored_poll import due_scan, unfinished_jobs
-from leaselib._core.stored_poll.rewind import StoredJobRewind
+from leaselib._engine.core import shared_state
+from leaselib._engine.core.stored_poll import due_scan, unfinished_jobs
+from leaselib._engine.core.stored_poll.rewind import StoredJobRewind
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.core_scenarios import LEASE_MS, MINUTE_MS, TAKEOVER_BOUND_MS, hourly, started, without_catch_up

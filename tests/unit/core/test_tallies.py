@@ -5,12 +5,12 @@ import itertools
 import pytest
 
 from leaselib import At, Every, Scheduler
-from leaselib._core import InstanceState, Timing, WorkerCapacity
-from leaselib._core.io import tallies
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core.io import tallies
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
-from leaselib._reports.activity import HOUR, read_activity, read_handler_history
-from leaselib._runtime.housekeeping.overdue import find_overdue
+from leaselib._monitoring.reports.activity import HOUR, read_activity, read_handler_history
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.testing import Simulation
 from tests.support.core_scenarios import MINUTE_MS, TAKEOVER_BOUND_MS

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core.io.timers import Backoffs
+from leaselib._engine.core.io.timers import Backoffs
 
 
 @pytest.mark.parametrize(("now_ms", "is_remembered"), [(2_099, True), (2_100, False)])

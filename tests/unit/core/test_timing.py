@@ -1,6 +1,6 @@
 """The core's intervals."""
 
-from leaselib._core import Timing
+from leaselib._engine.core import Timing
 
 
 def test_poll_interval_does_not_enable_the_polls_that_are_turned_off():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._core import ActiveAttempt
+from leaselib._engine.core import ActiveAttempt
 from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
 from tests.support.core_scenarios import (

@@ -1,1 +1,1 @@
-"""Tests of leaselib._formats."""
+"""Tests of leaselib._leases.formats."""

@@ -14,10 +14,10 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.functional import lazy
 
 from leaselib import ConfigurationError
-from leaselib._config.arguments import check_arguments
-from leaselib._formats.argument_types import as_json
-from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._job_rules.registry import StoredDefinition
+from leaselib._jobs.config.arguments import check_arguments
+from leaselib._jobs.definitions.registry import StoredDefinition
+from leaselib._leases.formats.argument_types import as_json
+from leaselib._leases.formats.decoding import DECODE_ERRORS
 from tests.support.typed_arguments import AS_JSON, TYPED, TYPES
 
 PARIS = ZoneInfo("Europe/Paris")

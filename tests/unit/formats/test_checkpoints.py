@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._formats.checkpoints import (
+from leaselib._leases.formats.checkpoints import (
     MAX_CHECKPOINT_BYTES,
     MAX_RESULT_BYTES,
     check_checkpoint,

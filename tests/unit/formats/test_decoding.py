@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from leaselib._formats.audit import ActionRecord
-from leaselib._formats.decoding import skip_invalid
-from leaselib._formats.progress import Progress, RunKey
+from leaselib._leases.formats.audit import ActionRecord
+from leaselib._leases.formats.decoding import skip_invalid
+from leaselib._leases.formats.progress import Progress, RunKey
 from leaselib._leases.records import JobState
 from leaselib.stores._validation import validate_metadata
 

@@ -1,1 +1,1 @@
-"""Tests of leaselib._hosts that need no real server. `system/host_safety` runs those."""
+"""Tests of leaselib._system.hosts that need no real server. `system/host_safety` runs those."""

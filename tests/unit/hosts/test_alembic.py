@@ -4,8 +4,8 @@ import logging
 
 import pytest
 
-from leaselib._hosts import alembic
-from leaselib._hosts.alembic import POSTGRES_TABLES, protect_tables
+from leaselib._system.hosts import alembic
+from leaselib._system.hosts.alembic import POSTGRES_TABLES, protect_tables
 
 
 @pytest.mark.slow  # The `test` group has no Alembic.

@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._process import starting
+from leaselib._system.process import starting
 
 
 @pytest.mark.parametrize("pool_forks", [False, True])

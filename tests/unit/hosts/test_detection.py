@@ -8,10 +8,10 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
-from leaselib._hosts import internals, uwsgi
-from leaselib._hosts.app_threads import is_foreign_thread, pool_threads, serving_threads
-from leaselib._hosts.servers import is_web_server
-from leaselib._process import role
+from leaselib._system.hosts import internals, uwsgi
+from leaselib._system.hosts.app_threads import is_foreign_thread, pool_threads, serving_threads
+from leaselib._system.hosts.servers import is_web_server
+from leaselib._system.process import role
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._hosts import gunicorn
-from leaselib._process import role
+from leaselib._system.hosts import gunicorn
+from leaselib._system.process import role
 from tests.support.fake_hosts import call_through, class_of
 
 SPAWN = "gunicorn.arbiter:spawn_worker"

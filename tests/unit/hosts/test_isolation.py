@@ -7,7 +7,7 @@ import flask
 import pytest
 
 from leaselib import At, Scheduler
-from leaselib._hosts.isolation import call_isolated
+from leaselib._system.hosts.isolation import call_isolated
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
 from tests.support.runtime import RARELY, EventRecorder

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._hosts import process_pools
-from leaselib._process import role
+from leaselib._system.hosts import process_pools
+from leaselib._system.process import role
 from tests.support.fake_hosts import call_through, class_of, in_thread
 
 POOL_TARGET = class_of("billiard.pool")

@@ -6,8 +6,8 @@ import click
 import pytest
 from flask.cli import run_command
 
-from leaselib._hosts.reloaders import is_reloader_child, is_reloader_parent
-from leaselib._process import role
+from leaselib._system.hosts.reloaders import is_reloader_child, is_reloader_parent
+from leaselib._system.process import role
 from tests.support.fake_hosts import call_through
 
 

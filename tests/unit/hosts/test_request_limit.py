@@ -7,8 +7,8 @@ import threading
 import pytest
 
 from leaselib import Scheduler
-from leaselib._hosts.request_limit import RequestLimit
-from leaselib._process import registry
+from leaselib._system.hosts.request_limit import RequestLimit
+from leaselib._system.process import registry
 from tests.support.waiting import until
 
 
@@ -65,7 +65,7 @@ def test_hung_job_is_not_waited_for(start_job):
 
 
 def test_wait_is_bounded(start_job, monkeypatch):
-    monkeypatch.setattr("leaselib._hosts.request_limit.MAX_RECYCLING_DELAY_MS", 50)
+    monkeypatch.setattr("leaselib._system.hosts.request_limit.MAX_RECYCLING_DELAY_MS", 50)
     limit = request_limit(10)
     start_job()
     assert not is_reached(limit, 10)

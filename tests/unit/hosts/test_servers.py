@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._hosts import servers
+from leaselib._system.hosts import servers
 from tests.support.fake_hosts import call_through, in_thread
 
 

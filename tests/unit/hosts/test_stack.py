@@ -4,7 +4,7 @@ import sys
 import threading
 from types import SimpleNamespace
 
-from leaselib._runtime.notifications.alerts.stacks import capture_stack
+from leaselib._engine.runtime.notifications.alerts.stacks import capture_stack
 
 
 def test_alert_reads_no_stack_under_uwsgi_where_that_can_crash_the_worker(monkeypatch):

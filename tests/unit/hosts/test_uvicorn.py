@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._hosts import uvicorn
-from leaselib._hosts.request_limit import RequestLimit
+from leaselib._system.hosts import uvicorn
+from leaselib._system.hosts.request_limit import RequestLimit
 from tests.support.fake_hosts import call_through, class_of
 
 pytestmark = pytest.mark.usefixtures("fake_host")

@@ -10,10 +10,10 @@ from unittest import mock
 import pytest
 
 from leaselib import Scheduler
-from leaselib._hosts import uwsgi
-from leaselib._hosts.stack import main_stack
-from leaselib._process import fork, registry, role, starting
-from leaselib._process.receipt import StartReceipt
+from leaselib._system.hosts import uwsgi
+from leaselib._system.hosts.stack import main_stack
+from leaselib._system.process import fork, registry, role, starting
+from leaselib._system.process.receipt import StartReceipt
 from tests.support.runtime import RARELY, WAIT_S
 from tests.support.waiting import until
 

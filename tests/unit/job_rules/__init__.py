@@ -1,1 +1,1 @@
-"""Tests of leaselib._job_rules."""
+"""Tests of leaselib._jobs."""

@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 import pytest
 
 from leaselib import At, Every, Scheduler, overview
-from leaselib._formats.entries import EntryKind
-from leaselib._formats.presence import InstanceInfo
-from leaselib._job_rules.effective_options import HandlerOptions, RecordedOptions, read_options
-from leaselib._job_rules.fleet import Fleet
+from leaselib._jobs.definitions.effective_options import HandlerOptions, RecordedOptions, read_options
+from leaselib._jobs.fleet.members import Fleet
+from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.formats.presence import InstanceInfo
 from leaselib._leases.requests import PutEntry
 from leaselib.testing import Simulation
 from tests.support.waiting import until

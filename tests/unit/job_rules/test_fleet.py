@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from leaselib._formats.entries import Entry, short_digest
-from leaselib._formats.presence import Instance, InstanceInfo
-from leaselib._job_rules.fleet import Fleet
-from leaselib._job_rules.handler_pauses import PausesByHandler
+from leaselib._jobs.fleet.members import Fleet
+from leaselib._jobs.pauses.entries import PausesByHandler
+from leaselib._leases.formats.entries import Entry, short_digest
+from leaselib._leases.formats.presence import Instance, InstanceInfo
 from leaselib._leases.metadata import Pause
 from leaselib._util.clock import from_ms
 from leaselib.stores._instances import Registry, build_instances

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from leaselib import At, Scheduler
-from leaselib._job_rules.generated_names import build, shorten, split, was_enqueued
+from leaselib._jobs.one_offs.generated_names import build, shorten, split, was_enqueued
 from leaselib._leases.records import JobState
 
 SOON = At(datetime(2100, 1, 1, tzinfo=UTC))

@@ -2,11 +2,11 @@
 
 import pytest
 
-from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._formats.entries import Entry
-from leaselib._formats.presence import InstanceInfo
-from leaselib._job_rules import registry
-from leaselib._job_rules.slots import schedule_text_of
+from leaselib._jobs.definitions import registry
+from leaselib._jobs.definitions.slots import schedule_text_of
+from leaselib._leases.formats.decoding import DECODE_ERRORS
+from leaselib._leases.formats.entries import Entry
+from leaselib._leases.formats.presence import InstanceInfo
 from leaselib._leases.run_input import RunInput
 from tests.support.job_states import NOW, M, job, registered, run, stored_job
 

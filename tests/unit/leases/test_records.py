@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leaselib._formats.checkpoints import encode_payload, encode_result
+from leaselib._leases.formats.checkpoints import encode_payload, encode_result
 from leaselib._leases.records import (
     MAX_ERROR_BYTES,
     ClaimResponse,

@@ -6,12 +6,12 @@ import math
 import pytest
 
 from leaselib import ConfigurationError, StoreError
-from leaselib._config.arguments import MAX_ARGUMENT_BYTES, check_arguments
-from leaselib._formats import checkpoints
-from leaselib._formats.audit import ActionRecord
-from leaselib._formats.decoding import DECODE_ERRORS
-from leaselib._formats.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH
-from leaselib._formats.progress import Progress
+from leaselib._jobs.config.arguments import MAX_ARGUMENT_BYTES, check_arguments
+from leaselib._leases.formats import checkpoints
+from leaselib._leases.formats.audit import ActionRecord
+from leaselib._leases.formats.decoding import DECODE_ERRORS
+from leaselib._leases.formats.diagnostics import MAX_LOG_TAIL_LENGTH, MAX_TRACEBACK_LENGTH
+from leaselib._leases.formats.progress import Progress
 from leaselib._leases.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_count
 from leaselib._leases.records import ClaimResponse, Pong
 from leaselib._util.clock import from_ms

@@ -11,7 +11,7 @@ from leaselib._leases.metadata import JobMetadata, MetadataChanges
 from tests.support.programs import PROJECT_ROOT
 
 PROGRAM = """
-from leaselib._job_rules.fleet import Fleet
+from leaselib._jobs.fleet.members import Fleet
 from leaselib._leases.metadata import MetadataChanges, removal
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.updates import Change

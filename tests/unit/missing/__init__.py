@@ -1,1 +1,1 @@
-"""Tests of leaselib._missing: what a job's record says about its missing work."""
+"""Tests of leaselib._jobs.missing: what a job's record says about its missing work."""

@@ -1,7 +1,7 @@
 """Failed runs, and the review that decides which of them need a rerun."""
 
+from leaselib._jobs.missing import reviewing
 from leaselib._leases.run_input import RunInput
-from leaselib._missing import reviewing
 from tests.support.job_states import ONE_OFF, M, job, registered, run
 
 ONCE = ONE_OFF.describe()

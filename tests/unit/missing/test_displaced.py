@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import Every
+from leaselib._jobs.missing import backlog, displaced, lost_overlaps
+from leaselib._jobs.missing.settling import Skipped, settle_lost_overlap
 from leaselib._leases.records import IMPORT_RUNNER, PastAttempt
-from leaselib._missing import backlog, displaced, lost_overlaps
-from leaselib._missing.settling import Skipped, settle_lost_overlap
 from leaselib._util.clock import from_ms
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run
 

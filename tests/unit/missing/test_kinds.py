@@ -2,10 +2,10 @@
 
 import pytest
 
-from leaselib._formats.presence import Instance, InstanceInfo
-from leaselib._job_rules.fleet import Fleet
-from leaselib._job_rules.registry import StoredDefinition
-from leaselib._missing import kinds
+from leaselib._jobs.definitions.registry import StoredDefinition
+from leaselib._jobs.fleet.members import Fleet
+from leaselib._jobs.missing import kinds
+from leaselib._leases.formats.presence import Instance, InstanceInfo
 from leaselib._util.clock import from_ms
 from tests.support.job_states import NOW, stored_job
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from leaselib._job_rules import run_requests
+from leaselib._jobs.missing import covering, edits, failed_runs, reviewing
+from leaselib._jobs.one_offs import run_requests
 from leaselib._leases.metadata import REPETITION_ID_PREFIX, RunRequest
 from leaselib._leases.records import IMPORT_RUNNER
 from leaselib._leases.requests import ListRuns
 from leaselib._leases.rules.jobs import with_changes
-from leaselib._missing import covering, edits, failed_runs, reviewing
 from tests.support.job_states import NOW, M, job, lost, queued, run, stored_job
 from tests.unit.missing.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 

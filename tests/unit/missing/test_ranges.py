@@ -5,13 +5,13 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib import Every
-from leaselib._job_rules.registry import StoredDefinition
+from leaselib._jobs.definitions.registry import StoredDefinition
+from leaselib._jobs.missing.covering import cover_all_before
+from leaselib._jobs.missing.ranges import add, contains, remove
+from leaselib._jobs.missing.work import MissingWork
+from leaselib._jobs.wording.missing_work import describe_dropped
 from leaselib._leases.metadata import MAX_MISSING_RANGES, MissingRange
 from leaselib._leases.records import JobState
-from leaselib._missing.covering import cover_all_before
-from leaselib._missing.ranges import add, contains, remove
-from leaselib._missing.work import MissingWork
-from leaselib._wording.missing_work import describe_dropped
 
 SLOTS_MS = list(range(60_000, 660_000, 60_000))
 

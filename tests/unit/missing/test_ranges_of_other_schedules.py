@@ -3,10 +3,10 @@
 import pytest
 
 from leaselib import Every
-from leaselib._job_rules.slots import next_slot_ms
+from leaselib._jobs.definitions.slots import next_slot_ms
+from leaselib._jobs.missing import ranges
+from leaselib._jobs.missing.work import MissingWork
 from leaselib._leases.metadata import MissingRange
-from leaselib._missing import ranges
-from leaselib._missing.work import MissingWork
 from tests.support.job_states import NOW, ONE_OFF, M, job, lost
 
 

@@ -4,8 +4,8 @@ import itertools
 
 import pytest
 
+from leaselib._jobs.missing.unsettled import first_unsettled_for_instance_ms, first_unsettled_ms
 from leaselib._leases.rules import horizon_ms
-from leaselib._missing.unsettled import first_unsettled_for_instance_ms, first_unsettled_ms
 from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, registered, run, stored_job
 
 AHEAD = 60 * M

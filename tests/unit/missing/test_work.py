@@ -2,8 +2,8 @@
 
 import pytest
 
+from leaselib._jobs.missing.work import MissingWork
 from leaselib._leases.metadata import MAX_SKIP_COUNT
-from leaselib._missing.work import MissingWork
 from tests.support.job_states import M, job, lost
 
 STATE = job(lost=[lost(1, 2, "failed"), lost(4, 5)])

@@ -9,6 +9,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At
+from leaselib._jobs.wording.exception_text import describe_error
 from leaselib._monitoring.failures import (
     JobFailure,
     common_error,
@@ -19,7 +20,6 @@ from leaselib._monitoring.failures import (
     is_in_group,
 )
 from leaselib._monitoring.listing import JobListing
-from leaselib._wording.exception_text import describe_error
 from tests.support.mail import smtp_server
 
 

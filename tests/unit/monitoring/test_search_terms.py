@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from leaselib._job_rules import generated_names
+from leaselib._jobs.one_offs import generated_names
 from leaselib._monitoring.search_terms import ArgumentTerm, name_matches
 
 

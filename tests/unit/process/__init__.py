@@ -1,1 +1,1 @@
-"""Tests of leaselib._process that need no child processes."""
+"""Tests of leaselib._system.process that need no child processes."""

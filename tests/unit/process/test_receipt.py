@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._process import receipt
+from leaselib._system.process import receipt
 from tests.system.scripts import run_script
 
 
@@ -28,7 +28,7 @@ def test_only_the_master_reports_an_unsigned_receipt(monkeypatch, caplog, meanwh
 
 FORKING_MASTER = """
 import logging, warnings
-from leaselib._process import receipt
+from leaselib._system.process import receipt
 from tests.support.waiting import until
 
 warnings.simplefilter("error", DeprecationWarning)

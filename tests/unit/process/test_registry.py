@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from leaselib import MemoryStore, Scheduler
-from leaselib._process.once import once
-from leaselib._process.registry import WeakRegistry
+from leaselib._system.process.once import once
+from leaselib._system.process.registry import WeakRegistry
 
 
 class Member:

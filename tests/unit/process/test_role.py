@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._process import role
+from leaselib._system.process import role
 from tests.support.fake_hosts import call_through, class_of
 from tests.support.runtime import WAIT_S, started
 
@@ -40,11 +40,11 @@ def test_spawned_child_of_a_handler_stays_one_when_it_starts_jobs(fake_host, mon
 @pytest.mark.parametrize(
     ("thread_class", "stack", "is_handlers"),
     [
-        (threading.Thread, "leaselib._runtime.executor:call_handler", True),
+        (threading.Thread, "leaselib._engine.runtime.executor:call_handler", True),
         (threading.Thread, "shop:view", False),
         (
             class_of("threading", threading.Thread, name="_DummyThread"),
-            "leaselib._runtime.executor:call_handler",
+            "leaselib._engine.runtime.executor:call_handler",
             False,
         ),
     ],

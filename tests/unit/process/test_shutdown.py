@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._process import registry, shutdown
+from leaselib._system.process import registry, shutdown
 from tests.support.waiting import until
 
 

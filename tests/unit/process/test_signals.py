@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._process import registry, signals
+from leaselib._system.process import registry, signals
 from tests.support.fake_hosts import class_of, in_thread
 
 

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from leaselib._process import starting
+from leaselib._system.process import starting
 
 
 @pytest.mark.parametrize(

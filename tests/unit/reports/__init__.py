@@ -1,1 +1,1 @@
-"""Tests of leaselib._reports."""
+"""Tests of leaselib._monitoring.reports."""

@@ -7,11 +7,11 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At
-from leaselib._formats.entries import Entry, EntryKind
-from leaselib._formats.tallies import BIN_ENDS_MS, BUCKET_MS, MAX_ENTRIES, Tally, encode_tallies
+from leaselib._leases.formats.entries import Entry, EntryKind
+from leaselib._leases.formats.tallies import BIN_ENDS_MS, BUCKET_MS, MAX_ENTRIES, Tally, encode_tallies
 from leaselib._leases.requests import PutEntry
 from leaselib._monitoring.listing import JobCount
-from leaselib._reports.activity import DAY, HOUR, RecentActivity, read_handler_history
+from leaselib._monitoring.reports.activity import DAY, HOUR, RecentActivity, read_handler_history
 from leaselib._util.clock import to_ms
 
 NOW = 6_000_005  # The last bucket of a half hour.

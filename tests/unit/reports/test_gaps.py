@@ -2,12 +2,12 @@
 
 import pytest
 
-from leaselib._job_rules.registry import StoredDefinition
+from leaselib._jobs.definitions.registry import StoredDefinition
+from leaselib._jobs.wording.missing_work import SKIP_REASONS
 from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.run_input import RunInput
-from leaselib._reports.gaps import find_gaps
+from leaselib._monitoring.reports.gaps import find_gaps
 from leaselib._util.clock import to_ms
-from leaselib._wording.missing_work import SKIP_REASONS
 from tests.support import job_states
 
 MINUTE_MS = 60_000

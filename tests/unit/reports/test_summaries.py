@@ -11,9 +11,9 @@ from leaselib._leases.metadata import QUEUED_DEADLINE_MS
 from leaselib._monitoring import failures, listing
 from leaselib._monitoring.failures import cause_key, failure_groups
 from leaselib._monitoring.listing import JobListing
-from leaselib._reports import handlers
-from leaselib._reports.handlers import handler_summaries
-from leaselib._reports.upcoming import upcoming_runs
+from leaselib._monitoring.reports import handlers
+from leaselib._monitoring.reports.handlers import handler_summaries
+from leaselib._monitoring.reports.upcoming import upcoming_runs
 from leaselib._util.clock import to_ms
 from tests.support.job_records import HOUR, START, job_page
 

@@ -5,10 +5,10 @@ import pytest
 from leaselib import At, StoredJob
 from leaselib._monitoring.large_values import MAX_KEPT_LENGTH
 from leaselib._monitoring.listing import JobListing
+from leaselib._monitoring.reports import survey
+from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH
+from leaselib._monitoring.reports.survey import ROSTER_TTL_MS, Surveyor
 from leaselib._operations.storage import JOBS_PER_QUERY
-from leaselib._reports import survey
-from leaselib._reports.rolling_cache import READS_PER_REFRESH
-from leaselib._reports.survey import ROSTER_TTL_MS, Surveyor
 from tests.support.job_records import HOUR, START
 
 LATER = At(START + HOUR)

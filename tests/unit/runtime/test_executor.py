@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from leaselib import Aborted, MemoryStore, Scheduler, StoreError
+from leaselib._engine.runtime.executor import ABORT_MESSAGES, BLOCKED_MESSAGE, COMMAND_GRACE_MS, STALLED_MESSAGE
 from leaselib._leases.requests import Heartbeat
-from leaselib._runtime.executor import ABORT_MESSAGES, BLOCKED_MESSAGE, COMMAND_GRACE_MS, STALLED_MESSAGE
 from leaselib._util.clock import SYSTEM
 from leaselib.testing import FakeContext, Simulation
 from tests.support.runtime import RARELY, WAIT_S, BlockingStore, run_once, started

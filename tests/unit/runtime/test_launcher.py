@@ -8,13 +8,13 @@ import logging
 import pytest
 
 from leaselib import Scheduler
-from leaselib._runtime.launcher import MAX_JOBS_FOR_NEXT_SLOT
+from leaselib._engine.runtime.launcher import MAX_JOBS_FOR_NEXT_SLOT
 from tests.support.runtime import RARELY, run_once
 from tests.system.scripts import run_script
 
 SERVER = '''
 import logging, types
-from leaselib._process import receipt, starting
+from leaselib._system.process import receipt, starting
 from tests.support.waiting import until
 
 logging.basicConfig(stream=sys.stdout, level=logging.ERROR)
@@ -116,7 +116,7 @@ def test_run_now_of_the_master_runs_in_one_worker_per_store(serve, url, runs):
 @pytest.mark.system
 def test_fork_server_expects_no_worker(serve):
     assert NO_JOBS not in serve("""
-        from leaselib._runtime import launcher
+        from leaselib._engine.runtime import launcher
 
         launcher.is_fork_server = lambda: True
         gunicorn.run(load_application)

@@ -5,8 +5,8 @@ from unittest import mock
 import pytest
 
 from leaselib import MemoryStore, Scheduler
+from leaselib._engine.runtime.single_run import SingleRunEngine, load_job
 from leaselib._leases.records import JobState
-from leaselib._runtime.single_run import SingleRunEngine, load_job
 from tests.support.runtime import RARELY
 
 

@@ -1,7 +1,7 @@
 """The loops and the joining of an engine's threads."""
 
-from leaselib._runtime.settings import DEFAULT_SETTINGS
-from leaselib._runtime.thread_group import Alarm, ThreadGroup
+from leaselib._engine.runtime.settings import DEFAULT_SETTINGS
+from leaselib._engine.runtime.thread_group import Alarm, ThreadGroup
 from leaselib._util.clock import SYSTEM
 from tests.support.waiting import until
 

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from leaselib import At
-from leaselib._core import Timing
+from leaselib._engine.core import Timing
 from tests.support.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from leaselib._runtime.worker_pool import WorkerPool
+from leaselib._engine.runtime.worker_pool import WorkerPool
 from leaselib._util import threads
 from tests.support.runtime import WAIT_S, thread_names
 from tests.support.waiting import until

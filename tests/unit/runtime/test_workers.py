@@ -8,9 +8,9 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, StoredJob
-from leaselib._core import Timing
+from leaselib._engine.core import Timing
+from leaselib._engine.runtime import workers
 from leaselib._leases.requests import Finish
-from leaselib._runtime import workers
 from tests.support.runtime import WAIT_S, refuse_threads, run_once, started, thread_names
 from tests.support.waiting import until
 
@@ -24,7 +24,7 @@ def test_start_raises_if_no_thread_can_be_started(monkeypatch):
 
 
 def test_internal_error_during_a_run_fails_that_run(monkeypatch):
-    monkeypatch.setattr("leaselib._runtime.threaded_executor.capture_failure", lambda error: 1 / 0)
+    monkeypatch.setattr("leaselib._engine.runtime.threaded_executor.capture_failure", lambda error: 1 / 0)
     with started() as app:
         app.run(lambda: int("no number"))
         until(lambda: len(app.events) == 2)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from leaselib import ConfigurationError, Cron, Every, RunContext, Scheduler
-from leaselib._config.handlers import UnboundHandler, handler_of
+from leaselib._jobs.config.handlers import UnboundHandler, handler_of
 from leaselib.testing import Simulation
 
 CTX = SimpleNamespace(job="report")

@@ -6,7 +6,7 @@ import pytest
 from flask import Flask
 
 from leaselib import ConfigurationError, Every, Scheduler
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from leaselib.integrations import _hosting
 from leaselib.integrations.flask import _sqlite_databases
 from leaselib.testing import FakeContext, Simulation

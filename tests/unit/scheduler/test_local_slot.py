@@ -6,7 +6,7 @@ import json
 import pytest
 
 from leaselib import At, Cron, Every, Schedule, Scheduler
-from leaselib._job_rules.registry import STORED_DEFINITION_KEY
+from leaselib._jobs.definitions.registry import STORED_DEFINITION_KEY
 from leaselib.testing import Simulation
 
 SITE, OWN = "America/Los_Angeles", "Asia/Tokyo"

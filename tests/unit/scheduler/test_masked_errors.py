@@ -6,10 +6,10 @@ from unittest import mock
 import pytest
 
 from leaselib import Scheduler
-from leaselib._formats.diagnostics import MAX_LOG_MESSAGE_LENGTH, mask_and_shorten
-from leaselib._subprocesses.output import ERROR_TAIL_BYTES, MAX_LINE_LENGTH, OutputLog, Tail
+from leaselib._jobs.wording.exception_text import MAX_PART_LENGTH, capture_failure
+from leaselib._leases.formats.diagnostics import MAX_LOG_MESSAGE_LENGTH, mask_and_shorten
+from leaselib._system.subprocesses.output import ERROR_TAIL_BYTES, MAX_LINE_LENGTH, OutputLog, Tail
 from leaselib._util.masking import SEARCHED_LENGTH
-from leaselib._wording.exception_text import MAX_PART_LENGTH, capture_failure
 from leaselib.testing import Simulation
 
 URL = "postgresql://app:ZZZZZZZZ@db/shop"

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from leaselib import Aborted, At, ConfigurationError, Every, Scheduler, StoredJob, StoreError, overview
-from leaselib._config.options import JobOptionsDict, StoredOptionsDict
+from leaselib._jobs.config.options import JobOptionsDict, StoredOptionsDict
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 from leaselib.testing._instance import NoJitter

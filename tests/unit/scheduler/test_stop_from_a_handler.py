@@ -130,7 +130,7 @@ def test_caller_that_returns_at_once_keeps_its_outcome_although_the_timeout_is_o
     "limit", ["own timeout", "later stop", "second Ctrl-C", pytest.param("max_runtime", marks=pytest.mark.slow)]
 )
 def test_wait_for_a_stuck_caller_ends(monkeypatch, caplog, limit):
-    monkeypatch.setattr("leaselib._runtime.engine.LATE_RETURN_MS", 0)
+    monkeypatch.setattr("leaselib._engine.runtime.engine.LATE_RETURN_MS", 0)
     options = {"own timeout": {"timeout": 0.01}, "max_runtime": {"lease": 1, "max_runtime": 0.05}}.get(limit, {})
     with stopped_by_handler(settings={"join_ms": 0}, **options) as app:
         if limit == "later stop":
@@ -143,7 +143,7 @@ def test_wait_for_a_stuck_caller_ends(monkeypatch, caplog, limit):
 
 
 def test_later_stop_does_not_extend_the_wait_for_a_stuck_caller(monkeypatch):
-    monkeypatch.setattr("leaselib._runtime.engine.LATE_RETURN_MS", 0)
+    monkeypatch.setattr("leaselib._engine.runtime.engine.LATE_RETURN_MS", 0)
     # The later stop() begins within the handler's short timeout. Its own timeout is longer than `has_ended` waits.
     with stopped_by_handler(timeout=0.08, settings={"join_ms": 0}) as app:
         assert has_ended(in_thread(app.scheduler.stop))
@@ -181,7 +181,7 @@ def test_scheduler_that_is_restarted_during_the_call_stays_under_control():
 def test_end_of_the_caller_leaves_a_restarted_scheduler_running(monkeypatch):
     cancelled_exit_hooks = []
     with stopped_by_handler() as app, monkeypatch.context() as patch:
-        patch.setattr("leaselib._process.shutdown.cancel_stop_at_exit", cancelled_exit_hooks.append)
+        patch.setattr("leaselib._system.process.shutdown.cancel_stop_at_exit", cancelled_exit_hooks.append)
         app.scheduler.start()
         app.release.set()
         until(lambda: not app.scheduler._internals.process_launcher.finishing, "the first instance to stop")

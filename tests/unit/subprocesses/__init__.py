@@ -1,1 +1,1 @@
-"""The parts of leaselib._subprocesses that need no process. `system/commands` has the others."""
+"""The parts of leaselib._system.subprocesses that need no process. `system/commands` has the others."""

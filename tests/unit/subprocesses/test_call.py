@@ -11,8 +11,8 @@ from unittest.mock import Mock
 import pytest
 
 from leaselib import ConfigurationError, LeaselibError
-from leaselib._subprocesses import call, child
-from leaselib._subprocesses.pickled_errors import pickle_error
+from leaselib._system.subprocesses import call, child
+from leaselib._system.subprocesses.pickled_errors import pickle_error
 
 
 def read_job():

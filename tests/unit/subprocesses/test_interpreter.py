@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from leaselib._subprocesses.interpreter import find_python
+from leaselib._system.subprocesses.interpreter import find_python
 
 
 @pytest.mark.skipif(os.name != "posix", reason="Windows has no permission to execute.")

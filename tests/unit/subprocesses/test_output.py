@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from leaselib._subprocesses.output import ERROR_TAIL_BYTES, MAX_LINE_LENGTH, OutputLog, Tail
+from leaselib._system.subprocesses.output import ERROR_TAIL_BYTES, MAX_LINE_LENGTH, OutputLog, Tail
 from leaselib._util.masking import SEARCHED_LENGTH
 
 

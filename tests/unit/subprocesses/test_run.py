@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from leaselib import CommandError, ConfigurationError
-from leaselib._subprocesses import run
-from leaselib._subprocesses.messages import Ending, Kind
+from leaselib._system.subprocesses import run
+from leaselib._system.subprocesses.messages import Ending, Kind
 from leaselib.testing import FakeContext
 
 

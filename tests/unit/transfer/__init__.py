@@ -1,1 +1,1 @@
-"""Tests of leaselib._transfer: export, import and restore."""
+"""Tests of leaselib._operations.transfer: export, import and restore."""

@@ -10,7 +10,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib import ConfigurationError, Every
-from leaselib._job_rules.registry import StoredDefinition
+from leaselib._jobs.definitions.registry import StoredDefinition
 from leaselib._leases.metadata import (
     Doubt,
     EarlyStart,
@@ -23,11 +23,11 @@ from leaselib._leases.metadata import (
 )
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.action import MAX_REASON_LENGTH, clean_reason
-from leaselib._transfer import reading
-from leaselib._transfer.codec import decode_line, encode_line
-from leaselib._transfer.exporting import ExportResult, export_lines
-from leaselib._transfer.items import HandlerItem, Header, JobItem, RunItem, StoredItem
-from leaselib._transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
+from leaselib._operations.transfer import reading
+from leaselib._operations.transfer.codec import decode_line, encode_line
+from leaselib._operations.transfer.exporting import ExportResult, export_lines
+from leaselib._operations.transfer.items import HandlerItem, Header, JobItem, RunItem, StoredItem
+from leaselib._operations.transfer.reading import MAX_REPORTED_LINES, InvalidExportError, read_export
 from leaselib.stores import MemoryStore
 
 JOB = {

@@ -9,14 +9,14 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Every, MemoryStore, RunRefusedError, Scheduler, StoreError, overview
-from leaselib._job_rules.withdrawals import calling_run
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
+from leaselib._jobs.one_offs.withdrawals import calling_run
 from leaselib._leases.requests import FindJobs
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import read_handler_pauses
-from leaselib._runtime.housekeeping.overdue import find_overdue
-from leaselib._transfer.importing import Importer
+from leaselib._operations.transfer.importing import Importer
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
 from leaselib.testing import Simulation

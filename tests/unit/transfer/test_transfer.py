@@ -7,16 +7,16 @@ from itertools import count, product
 import pytest
 
 from leaselib import At, Cron, Every, MemoryStore, Scheduler, StoreError
-from leaselib._job_rules import run_requests
-from leaselib._job_rules.withdrawals import calling_run
+from leaselib._jobs.missing.work import MissingWork
+from leaselib._jobs.one_offs import run_requests
+from leaselib._jobs.one_offs.withdrawals import calling_run
 from leaselib._leases.metadata import MAX_MISSING_RANGES
 from leaselib._leases.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
 from leaselib._leases.run_input import RunInput
-from leaselib._missing.work import MissingWork
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
-from leaselib._transfer.exporting import STILL_RUNNING, ExportResult, export_lines
-from leaselib._transfer.importing import TURN_MS
+from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
+from leaselib._operations.transfer.importing import TURN_MS
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.core_scenarios import SLOT_MS
 from tests.support.harness import Work, World, spec

@@ -11,11 +11,11 @@ from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import GetJobStates, GetRun, ListRuns, PutEntry
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
-from leaselib._transfer import exporting, importing
-from leaselib._transfer.codec import encode_line
-from leaselib._transfer.exporting import ExportResult, export_lines, job_item
-from leaselib._transfer.items import JobItem, RunItem
-from leaselib._transfer.restoring import is_restored, plan_restore
+from leaselib._operations.transfer import exporting, importing
+from leaselib._operations.transfer.codec import encode_line
+from leaselib._operations.transfer.exporting import ExportResult, export_lines, job_item
+from leaselib._operations.transfer.items import JobItem, RunItem
+from leaselib._operations.transfer.job_import import is_restored, plan_restore
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support import incidents, stored_runs

@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 import sqlalchemy
 
+from leaselib._jobs.wording.exception_text import capture_failure
 from leaselib._util.masking import mask_secrets
-from leaselib._wording.exception_text import capture_failure
 
 SECRET = "Zq7"
 LOCATIONS = ("db/shop", "db:5432/shop", "db:5432", "[::1]:5432/shop", "app@db:5432/shop", "app:{other}@db:5432/shop")

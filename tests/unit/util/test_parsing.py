@@ -8,7 +8,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from leaselib import ConfigurationError, Every, MemoryStore, Scheduler
-from leaselib._config.options import job_options
+from leaselib._jobs.config.options import job_options
 from leaselib._util.formatting import format_duration
 from leaselib._util.parsing import ParseError, parse_bool, parse_duration, parse_int, parse_number
 from leaselib._util.validation import check_bool, check_int

@@ -1,1 +1,1 @@
-"""Tests of leaselib._wording."""
+"""Tests of leaselib._jobs.wording."""

@@ -2,10 +2,10 @@
 
 import pytest
 
+from leaselib._jobs.wording.exception_text import describe_error
 from leaselib._leases.records import MAX_ERROR_BYTES
 from leaselib._monitoring.failures import cause_key, error_line
 from leaselib._util.masking import mask_secrets
-from leaselib._wording.exception_text import describe_error
 
 
 class UnprintableError(Exception):

@@ -22,12 +22,12 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 
 from leaselib import ConfigurationError, Event, Run, RunContext, StoreError
-from leaselib._formats.checkpoints import encode_result_or_raise
-from leaselib._job_rules import generated_names
+from leaselib._engine.runtime.executor import READ_RETRY_S
+from leaselib._engine.runtime.notifications.event_delivery import QUEUE_SIZE
+from leaselib._jobs.one_offs import generated_names
+from leaselib._leases.formats.checkpoints import encode_result_or_raise
 from leaselib._leases.records import RunRecord
 from leaselib._leases.requests import ListRuns
-from leaselib._runtime.executor import READ_RETRY_S
-from leaselib._runtime.notifications.event_delivery import QUEUE_SIZE
 from leaselib._util.clock import to_ms
 from leaselib.integrations.django import scheduler
 from leaselib.integrations.django._discovery import warn_if_task_is_late

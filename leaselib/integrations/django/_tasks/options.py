@@ -7,7 +7,7 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from leaselib._config.ping_urls import hide_ping
+from leaselib._jobs.config.ping_urls import hide_ping
 
 _EXAMPLE = "Example: 'OPTIONS': {'max_runtime': '5min', 'shop.tasks.send_welcome': {'retry_on': OSError}}"
 

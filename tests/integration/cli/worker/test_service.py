@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from leaselib import Scheduler
-from leaselib._process import shutdown
+from leaselib._system.process import shutdown
 from leaselib.cli._worker import forced_exit, service
 from leaselib.cli._worker.service import MAX_ANNOUNCED_JOBS, _announce_wait
 

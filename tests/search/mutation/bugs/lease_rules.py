@@ -5,28 +5,28 @@ from tests.search.mutation.table import edit
 
 edit(
     "scan_resumes_a_run_that_the_start_has_left",
-    "_core.jobs.planning:_is_ignored_dead_run",
+    "_engine.core.jobs.planning:_is_ignored_dead_run",
     "return was_dead_at_start and not plan.takeovers",
     "return False",
     LeaseRules(),
 )
 edit(
     "start_resumes_every_dead_run",
-    "_core.planner:_Planner._take_over_or_replace",
+    "_engine.core.planner:_Planner._take_over_or_replace",
     "if was_dead_at_latest_slot and",
     "if False and",
     LeaseRules(),
 )
 edit(
     "backups_wait_up_to_three_heartbeats",
-    "_core.shared_state:CoreState.backup_delay_ms",
+    "_engine.core.shared_state:CoreState.backup_delay_ms",
     "2 * heartbeat_ms",
     "3 * heartbeat_ms",
     LeaseRules(),
 )
 edit(
     "heartbeat_may_be_half_of_the_lease",
-    "_config.options:job_options",
+    "_jobs.config.options:job_options",
     "heartbeat_ms * 2 >= lease_ms",
     "heartbeat_ms * 2 > lease_ms",
     LeaseRules(),
@@ -47,7 +47,7 @@ edit(
 )
 edit(
     "catch_up_includes_its_limit",
-    "_core.planner:_Planner._late_start",
+    "_engine.core.planner:_Planner._late_start",
     "options.catch_up_ms - 1",
     "options.catch_up_ms",
     LeaseRules(),
@@ -75,14 +75,14 @@ edit(
 )
 edit(
     "run_that_dies_after_the_start_is_left",
-    "_core.jobs.planning:_is_ignored_dead_run",
+    "_engine.core.jobs.planning:_is_ignored_dead_run",
     "return was_dead_at_start and not plan.takeovers",
     "return not plan.takeovers",
     LeaseRules(),
 )
 edit(
     "scan_follows_the_heartbeat_of_the_last_job",
-    "_core.claims.expired_scan:ExpiredLeaseScan.job_added",
+    "_engine.core.claims.expired_scan:ExpiredLeaseScan.job_added",
     "heartbeat_ms < self._heartbeat_ms",
     "heartbeat_ms != self._heartbeat_ms",
     LeaseRules(),
@@ -96,21 +96,21 @@ edit(
 )
 edit(
     "failed_heartbeat_is_not_retried",
-    "_core.attempts.leases:PendingHeartbeat.on_error",
+    "_engine.core.attempts.leases:PendingHeartbeat.on_error",
     "heartbeat_due_ms = now_ms  #",
     "heartbeat_due_ms = None  #",
     LeaseRules(),
 )
 edit(
     "heartbeat_of_a_locked_run_is_not_retried",
-    "_core.attempts.leases:PendingHeartbeat.on_error",
+    "_engine.core.attempts.leases:PendingHeartbeat.on_error",
     "now_ms + delay_ms",
     "None",
     LeaseRules(),
 )
 edit(
     "return_after_seeing_the_abort_is_no_success",
-    "_core.attempts.lifecycle:choose_completion",
+    "_engine.core.attempts.lifecycle:choose_completion",
     "if has_returned:",
     "if has_missed_abort:",
     LeaseRules(),
@@ -131,14 +131,14 @@ edit(
 )
 edit(
     "runtime_renews_after_the_stop_timeout",
-    "_runtime.scheduler_thread:SchedulerThread.abandon",
+    "_engine.runtime.scheduler_thread:SchedulerThread.abandon",
     "self.coordinator.abandon()",
     "pass",
     LeaseRules(),
 )
 edit(
     "late_timer_counts_as_a_suspension",
-    "_core.claims.expired_scan:ExpiredLeaseScan.start_round",
+    "_engine.core.claims.expired_scan:ExpiredLeaseScan.start_round",
     "late_ms > self._heartbeat_ms",
     "late_ms > 0",
     LeaseRules(),

@@ -25,12 +25,12 @@ def caller_is_given_another_run(original, admin, job, *args):
     return slot_ms and min(run.slot_ms for run in admin._store.send_request(ListRuns(job, 2)))
 
 
-@wrapper("_runtime.housekeeping.overdue:_is_about_to_catch_up", Workday("L19"))
+@wrapper("_engine.runtime.housekeeping.overdue:_is_about_to_catch_up", Workday("L19"))
 def alerts_wait_for_a_catch_up_forever(original, *args):
     return True
 
 
-@wrapper("_runtime.housekeeping.overdue:_needs_report", Workday("L19"))
+@wrapper("_engine.runtime.housekeeping.overdue:_needs_report", Workday("L19"))
 def every_scan_repeats_its_alerts(original, *args):
     return True
 
@@ -41,14 +41,14 @@ def pauses_do_not_suppress_alerts(original, job, now_ms):
     return original(job._replace(state=job.state._replace(metadata=metadata)), now_ms)
 
 
-@wrapper("_runtime.housekeeping.scan:Scan.update", Workday("S41", first=8))
+@wrapper("_engine.runtime.housekeeping.scan:Scan.update", Workday("S41", first=8))
 def housekeeping_ends_pauses(original, scan, updates):
     return original(scan, [(job, {**changes, "paused": None}) for job, changes in updates])
 
 
 edit(
     "housekeeping_uses_a_stale_list_of_instances",
-    "_runtime.housekeeping.tidying:_clean_up_jobs",
+    "_engine.runtime.housekeeping.tidying:_clean_up_jobs",
     "refresh_fleet=True",
     "refresh_fleet=False",
     FailingTest(
@@ -76,21 +76,21 @@ edit(
 )
 edit(
     "recorder_does_not_expect_the_list_of_lost_slots",
-    "_missing.settling:_settle",
+    "_jobs.missing.settling:_settle",
     "*_GUARDED_KEYS",
     '*set(_GUARDED_KEYS) - {"lost_at"}',
     FailingTest(f"{RACE}[worker]"),
 )
 edit(
     "housekeeping_does_not_expect_the_pause",
-    "_runtime.housekeeping.scan:_conditional_update",
+    "_engine.runtime.housekeeping.scan:_conditional_update",
     "*_GUARDED_KEYS",
     '*set(_GUARDED_KEYS) - {"paused"}',
     FailingTest(f"{RACE}[scan]"),
 )
 edit(
     "export_ignores_a_cancellation",
-    "_transfer.exporting:_run_item",
+    "_operations.transfer.exporting:_run_item",
     " or record.cancel_request is not None",
     "",
     FailingTest("unit/transfer/test_transfer.py::test_cancelled_run_does_not_continue_in_the_other_store"),

@@ -10,7 +10,7 @@ from tests.support.cluster import SLACK_S
 
 edit(
     "worker_exits_despite_a_wake_up",
-    "_runtime.worker_pool:WorkerPool.wait_for_task",
+    "_engine.runtime.worker_pool:WorkerPool.wait_for_task",
     "self._idle_workers -= 1\n",
     "self._idle_workers -= 1\n            if timed_out: return False\n",
     Stress("L1", "idle"),
@@ -18,34 +18,34 @@ edit(
 )
 edit(
     "no_standby_thread_is_woken",
-    "_runtime.heartbeats:Heartbeats._step",
+    "_engine.runtime.heartbeats:Heartbeats._step",
     "self._standby.notify()",
     "pass",
     FailingTest("unit/runtime/test_heartbeats.py::test_standby_thread_enforces_deadlines_while_a_heartbeat_hangs"),
 )
 edit(
     "job_without_a_shard_is_not_removed",
-    "_runtime.engine:Engine.remove_job",
+    "_engine.runtime.engine:Engine.remove_job",
     "self._lookup.unassigned.pop(name, None)",
     "pass",
     FailingTest("unit/runtime/test_engine.py::test_job_that_is_removed_before_its_shard_is_known_never_runs"),
 )
 
 
-@wrapper("_runtime.engine:Engine.stop", Scenario("L7", process_scenarios.stop_one_instance))
+@wrapper("_engine.runtime.engine:Engine.stop", Scenario("L7", process_scenarios.stop_one_instance))
 def stop_is_slow(original, engine, *args):
     if not engine.stopping:
         time.sleep(SLACK_S + 3)
     return original(engine, *args)
 
 
-@wrapper("_runtime.launcher:ProcessLauncher._runner_name", Scenario("S26", process_scenarios.stop_two_instances))
+@wrapper("_engine.runtime.launcher:ProcessLauncher._runner_name", Scenario("S26", process_scenarios.stop_two_instances))
 def processes_share_a_runner_name(original, launcher):
     return "host"
 
 
 @wrapper(
-    "_config.stored:StoredHandler.prepare",
+    "_jobs.config.stored:StoredHandler.prepare",
     Scenario("S1", process_scenarios.outlast_the_interval_of_a_stored_job, marks=SLOW_SYSTEM),
 )
 def stored_job_ignores_its_handlers_overlap(original, handler, definition):

@@ -8,7 +8,7 @@ SEEDS = SLOW_PLAN_SEEDS[:10]
 
 
 @wrapper(
-    "_core.stored_poll.unfinished_jobs:AbandonedJobs.load_if_still_dead",
+    "_engine.core.stored_poll.unfinished_jobs:AbandonedJobs.load_if_still_dead",
     SeededCore("L27", seeds=SEEDS),
     Workday("L27", first=7_030),
 )
@@ -18,9 +18,9 @@ def slow_poll_for_dead_runs_is_ignored(original, *args):
 
 @bug(SeededCore("L28", seeds=SEEDS), SeededCore("L29", seeds=SEEDS), Workday("L28", first=7_000))
 def batch_times_out_after_two_seconds(patch):
-    patch.setattr("leaselib._core.io.outbox.Batch.timeout_ms", 2_000)
+    patch.setattr("leaselib._engine.core.io.outbox.Batch.timeout_ms", 2_000)
 
 
 @bug(Workday("L29", first=7_000))
 def alert_ledger_times_out_after_two_seconds(patch):
-    patch.setattr("leaselib._runtime.notifications.alerts.ledger.REQUEST_TIMEOUT_S", 2)
+    patch.setattr("leaselib._engine.runtime.notifications.alerts.ledger.REQUEST_TIMEOUT_S", 2)

@@ -1,1 +1,1 @@
-"""Tests of leaselib._hosts.django. `integration/frameworks` has those that run a Django project."""
+"""Tests of leaselib._system.hosts.django. `integration/frameworks` has those that run a Django project."""

@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from leaselib._hosts.django import reset
-from leaselib._hosts.django.reset import initialize_again, watch_new_connections
+from leaselib._system.hosts.django import reset
+from leaselib._system.hosts.django.reset import initialize_again, watch_new_connections
 from tests.support.fake_hosts import in_thread
 
 

@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 
 from leaselib import MemoryStore
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.runtime.housekeeping.capacity import CapacityCheck
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
-from leaselib._runtime.housekeeping.capacity import CapacityCheck
 from leaselib.stores._finding import Usage, warning
 from tests.support.job_records import Records
 

@@ -5,11 +5,11 @@ import itertools
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, overview
-from leaselib._job_rules.registry import deletion, registrations_of
+from leaselib._engine.runtime.housekeeping import expiry, scan
+from leaselib._engine.runtime.housekeeping import tidying as housekeeping
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
+from leaselib._jobs.definitions.registry import deletion, registrations_of
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS
-from leaselib._runtime.housekeeping import expiry, scan
-from leaselib._runtime.housekeeping import tidying as housekeeping
-from leaselib._runtime.housekeeping.overdue import find_overdue
 from leaselib._util.clock import to_ms
 from tests.support.fast_polling import override_timing
 from tests.support.harness import World, spec

@@ -6,10 +6,10 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Every, StoreError, overview
+from leaselib._engine.runtime.housekeeping import scan
+from leaselib._engine.runtime.housekeeping.overdue import find_blocked, find_overdue
 from leaselib._leases.metadata import LastSkip
 from leaselib._monitoring.listing import JobListing
-from leaselib._runtime.housekeeping import scan
-from leaselib._runtime.housekeeping.overdue import find_blocked, find_overdue
 from leaselib._util.clock import to_ms
 from tests.support.job_records import HOUR, START, job_page
 

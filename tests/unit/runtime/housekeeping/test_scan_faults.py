@@ -3,17 +3,17 @@
 import pytest
 
 from leaselib import At, Every
-from leaselib._formats.entries import EntryKind
-from leaselib._formats.progress import RunKey
-from leaselib._job_rules.fleet import Fleet
-from leaselib._job_rules.registry import StoredDefinition
+from leaselib._engine.runtime.housekeeping import scan, tidying
+from leaselib._engine.runtime.housekeeping.expiry import delete_expired_jobs
+from leaselib._engine.runtime.housekeeping.overdue import MAX_SEPARATE_WAITING, find_blocked, find_overdue
+from leaselib._engine.runtime.housekeeping.scan import Scan
+from leaselib._jobs.definitions.registry import StoredDefinition
+from leaselib._jobs.fleet.members import Fleet
+from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.formats.progress import RunKey
 from leaselib._leases.requests import GetJobStates, ListEntries, PutEntry, UpdateJobMetadata
 from leaselib._monitoring import overdue_queries
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, define
-from leaselib._runtime.housekeeping import scan, tidying
-from leaselib._runtime.housekeeping.expiry import delete_expired_jobs
-from leaselib._runtime.housekeeping.overdue import MAX_SEPARATE_WAITING, find_blocked, find_overdue
-from leaselib._runtime.housekeeping.scan import Scan
 from leaselib._util.clock import from_ms, to_ms
 from tests.support import stored_runs
 from tests.support.job_records import HOUR, START

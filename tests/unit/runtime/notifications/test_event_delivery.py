@@ -11,16 +11,16 @@ import pytest
 
 import leaselib
 from leaselib import ConfigurationError, Event
+from leaselib._engine.runtime.notifications.alerts import delivery as alert_delivery
+from leaselib._engine.runtime.notifications.alerts.texts import Incident
+from leaselib._engine.runtime.notifications.event_delivery import EventDelivery
+from leaselib._engine.runtime.notifications.event_log import EventLog
+from leaselib._engine.runtime.notifications.listeners import Listeners
+from leaselib._jobs.wording.exception_text import capture_failure
 from leaselib._leases.metadata import LOST_REASONS, MAX_SKIP_COUNT
-from leaselib._runtime.notifications.alerts import delivery as alert_delivery
-from leaselib._runtime.notifications.alerts.texts import Incident
-from leaselib._runtime.notifications.event_delivery import EventDelivery
-from leaselib._runtime.notifications.event_log import EventLog
-from leaselib._runtime.notifications.listeners import Listeners
 from leaselib._util import threads
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
-from leaselib._wording.exception_text import capture_failure
 from leaselib.events import EVENT_NAMES
 from leaselib.stores import MemoryStore
 from tests.support.tiers import release_except
@@ -217,7 +217,7 @@ def test_long_error_is_truncated_only_in_the_message(listeners, records):
 
 
 def test_slow_listener_causes_the_oldest_events_to_be_dropped(listeners, monkeypatch, records):
-    monkeypatch.setattr("leaselib._runtime.notifications.event_delivery.QUEUE_SIZE", 3)
+    monkeypatch.setattr("leaselib._engine.runtime.notifications.event_delivery.QUEUE_SIZE", 3)
     received = []
     called = threading.Event()
     release = threading.Event()

@@ -1,7 +1,7 @@
 """Which overdue jobs get a warning of their own, and what the log says about the others."""
 
-from leaselib._runtime.notifications.event_delivery import build_event
-from leaselib._runtime.notifications.overdue_summary import OverdueSummary
+from leaselib._engine.runtime.notifications.event_delivery import build_event
+from leaselib._engine.runtime.notifications.overdue_summary import OverdueSummary
 from tests.support.job_records import START
 
 

@@ -1,7 +1,7 @@
 """Hurries the periodic requests on which a running instance's alerts depend."""
 
-from leaselib._core.fleet.election import OverdueScanElection
-from leaselib._core.fleet.presence import Presence
+from leaselib._engine.core.fleet.election import OverdueScanElection
+from leaselib._engine.core.fleet.presence import Presence
 from tests.support.waiting import until
 
 

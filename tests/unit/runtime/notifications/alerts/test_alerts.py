@@ -12,11 +12,11 @@ import pytest
 from flask import Flask, current_app
 
 from leaselib import At, ConfigurationError, Event, Every, Scheduler, StoreError
-from leaselib._runtime.notifications.alerts import limits
-from leaselib._runtime.notifications.alerts import policy as alerts
-from leaselib._runtime.notifications.alerts.ledger import MAX_JOBS
-from leaselib._runtime.notifications.alerts.texts import Incident
-from leaselib._runtime.notifications.listeners import Listeners
+from leaselib._engine.runtime.notifications.alerts import limits
+from leaselib._engine.runtime.notifications.alerts import policy as alerts
+from leaselib._engine.runtime.notifications.alerts.ledger import MAX_JOBS
+from leaselib._engine.runtime.notifications.alerts.texts import Incident
+from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._util.clock import to_ms
 from leaselib._util.suggestions import SUGGESTION, invoked_as
 from leaselib.cli import run_command

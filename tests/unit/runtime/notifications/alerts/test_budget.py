@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._runtime.notifications.alerts.budget import StoreBudget
+from leaselib._engine.runtime.notifications.alerts.budget import StoreBudget
 
 
 @pytest.mark.parametrize(("now_ms", "expected"), [(9_999, False), (10_000, True), (14_999, True), (15_000, False)])

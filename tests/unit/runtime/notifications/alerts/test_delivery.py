@@ -5,10 +5,10 @@ import threading
 import pytest
 
 from leaselib import MemoryStore, StoreError
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.runtime.notifications.alerts import budget, watchdog
+from leaselib._engine.runtime.notifications.alerts.texts import Incident
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries
-from leaselib._runtime.notifications.alerts import budget, watchdog
-from leaselib._runtime.notifications.alerts.texts import Incident
 from leaselib.events import Event
 from tests.support.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
@@ -163,7 +163,9 @@ def test_event_without_an_alert_does_not_hold_one_back_during_a_stop(release, fi
 def test_wait_for_alerts_counts_against_the_time_for_pings(caplog, monkeypatch, release):
     monkeypatch.setattr(budget, "MIN_STOP_MS", 50)
     store, timeouts_ms = SilentStore(release), []
-    monkeypatch.setattr("leaselib._runtime.engine.Pings.close", lambda _, timeout_ms: timeouts_ms.append(timeout_ms))
+    monkeypatch.setattr(
+        "leaselib._engine.runtime.engine.Pings.close", lambda _, timeout_ms: timeouts_ms.append(timeout_ms)
+    )
     with started(store, settings=QUICK_STOP) as app:
         app.scheduler.on_problem(lambda subject, text: None)
         app.run(lambda: 1 / 0)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from leaselib._runtime.notifications.alerts import limits
-from leaselib._runtime.notifications.alerts.ledger import Alert
+from leaselib._engine.runtime.notifications.alerts import limits
+from leaselib._engine.runtime.notifications.alerts.ledger import Alert
 
 SENT_MS = 1_000
 FAILURE = Alert("failed", "report", "report failed", "")

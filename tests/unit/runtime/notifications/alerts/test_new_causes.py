@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import MemoryStore, Scheduler
-from leaselib._runtime.notifications.alerts import limits
-from leaselib._runtime.notifications.alerts.ledger import Alert
-from leaselib._runtime.notifications.alerts.limits import MAX_TOPICS
+from leaselib._engine.runtime.notifications.alerts import limits
+from leaselib._engine.runtime.notifications.alerts.ledger import Alert
+from leaselib._engine.runtime.notifications.alerts.limits import MAX_TOPICS
 from leaselib.testing import Simulation
 
 

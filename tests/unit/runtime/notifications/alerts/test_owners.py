@@ -7,11 +7,11 @@ from contextlib import ExitStack
 import pytest
 
 from leaselib import Every, MemoryStore, Scheduler
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.runtime.notifications.alerts import findings, limits
+from leaselib._engine.runtime.notifications.alerts import policy as alerts
+from leaselib._engine.runtime.notifications.alerts.ledger import Alert, Ledger
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
-from leaselib._runtime.notifications.alerts import findings, limits
-from leaselib._runtime.notifications.alerts import policy as alerts
-from leaselib._runtime.notifications.alerts.ledger import Alert, Ledger
 from leaselib._util.clock import to_ms
 from tests.support.waiting import until
 from tests.unit.runtime.notifications.alerts.alerts import look_for_unsent_alerts, report_presence
@@ -66,7 +66,7 @@ class Team:
 @pytest.fixture
 def start(monkeypatch, caplog):
     caplog.set_level(logging.CRITICAL, "leaselib")
-    monkeypatch.setattr("leaselib._runtime.notifications.alerts.outbox.GATHER_MS", 0)
+    monkeypatch.setattr("leaselib._engine.runtime.notifications.alerts.outbox.GATHER_MS", 0)
     with ExitStack() as stack:
         yield lambda *arguments, **options: Team(stack, *arguments, **options)
 

@@ -6,19 +6,25 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Event, StoreError
-from leaselib._core.attempts.leases import TOO_MANY_HUNG
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.core.attempts.leases import TOO_MANY_HUNG
+from leaselib._engine.runtime.notifications.alerts.ledger import (
+    MAX_JOBS,
+    MAX_SENDING_MS,
+    QUIET_PERIOD_MS,
+    Alert,
+    Ledger,
+)
+from leaselib._engine.runtime.notifications.alerts.limits import MAX_TOPICS
+from leaselib._engine.runtime.notifications.alerts.owners import Program
+from leaselib._engine.runtime.notifications.alerts.policy import OFFER_MS, Alerts
+from leaselib._engine.runtime.notifications.alerts.texts import Incident
+from leaselib._engine.runtime.notifications.late_returns import LateReturn
+from leaselib._engine.runtime.notifications.listeners import Listeners
+from leaselib._jobs.wording.missing_work import NOT_A_SLOT, NOT_A_SLOT_HUNG
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
-from leaselib._runtime.notifications.alerts.ledger import MAX_JOBS, MAX_SENDING_MS, QUIET_PERIOD_MS, Alert, Ledger
-from leaselib._runtime.notifications.alerts.limits import MAX_TOPICS
-from leaselib._runtime.notifications.alerts.owners import Program
-from leaselib._runtime.notifications.alerts.policy import OFFER_MS, Alerts
-from leaselib._runtime.notifications.alerts.texts import Incident
-from leaselib._runtime.notifications.late_returns import LateReturn
-from leaselib._runtime.notifications.listeners import Listeners
 from leaselib._util import clock
-from leaselib._wording.missing_work import NOT_A_SLOT, NOT_A_SLOT_HUNG
 from leaselib.stores import Finding
 from tests.support import stored_runs
 from tests.support.job_records import START
@@ -665,7 +671,7 @@ def test_instances_that_save_at_the_same_time_keep_the_limit_of_topics(scripted)
 
 
 def test_unexpected_error_postpones_an_alert(instance, monkeypatch):
-    monkeypatch.setattr("leaselib._runtime.notifications.alerts.policy.examine", lambda *_: 1 / 0)
+    monkeypatch.setattr("leaselib._engine.runtime.notifications.alerts.policy.examine", lambda *_: 1 / 0)
     instance.emit("failed")
     with pytest.raises(ZeroDivisionError):
         instance.wait(0)

@@ -9,10 +9,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler, StoreError
-from leaselib._formats.entries import EntryKind
+from leaselib._engine.runtime.notifications.alerts import outbox
+from leaselib._engine.runtime.notifications.alerts import policy as alerts
+from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, PutEntry
-from leaselib._runtime.notifications.alerts import outbox
-from leaselib._runtime.notifications.alerts import policy as alerts
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.dashboard import dashboard

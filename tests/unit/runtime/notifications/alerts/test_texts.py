@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 
 from leaselib import Event
+from leaselib._engine.runtime.notifications.alerts.findings import RemainingProblem
+from leaselib._engine.runtime.notifications.alerts.texts import Incident, build_alert, format_alert
+from leaselib._jobs.wording.exception_text import capture_failure
+from leaselib._jobs.wording.missing_work import NEEDS_NO_RERUN
 from leaselib._leases.records import IMPORT_RUNNER
-from leaselib._runtime.notifications.alerts.findings import RemainingProblem
-from leaselib._runtime.notifications.alerts.texts import Incident, build_alert, format_alert
-from leaselib._wording.exception_text import capture_failure
-from leaselib._wording.missing_work import NEEDS_NO_RERUN
 from tests.support.job_records import START
 from tests.support.job_states import M, run
 

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from leaselib._config.ping_urls import PingURLs
-from leaselib._runtime.notifications.pings.backlog import PingQueue, QueuedPing
+from leaselib._engine.runtime.notifications.pings.backlog import PingQueue, QueuedPing
+from leaselib._jobs.config.ping_urls import PingURLs
 
 WITH_START = PingURLs(start="{job}/start", success="{job}", failed="{job}/fail")
 

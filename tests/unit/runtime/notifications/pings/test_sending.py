@@ -18,14 +18,14 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from leaselib import At, Every, MemoryStore, Scheduler
-from leaselib._config.options import job_options
-from leaselib._config.ping_urls import PingURLs, ping_urls
+from leaselib._engine.runtime.notifications.pings.request import RateLimitError, TransientPingError, send_ping
+from leaselib._engine.runtime.notifications.pings.sending import Pings, _retry_delay_s, ends_without_runner
+from leaselib._engine.runtime.settings import RuntimeSettings
+from leaselib._jobs.config.options import job_options
+from leaselib._jobs.config.ping_urls import PingURLs, ping_urls
 from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import ListEntries
 from leaselib._leases.run_input import RunInput
-from leaselib._runtime.notifications.pings.request import RateLimitError, TransientPingError, send_ping
-from leaselib._runtime.notifications.pings.sending import Pings, _retry_delay_s, ends_without_runner
-from leaselib._runtime.settings import RuntimeSettings
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support.programs import PROJECT_ROOT
@@ -345,7 +345,7 @@ def test_redirect_to_another_web_page_is_a_failure(monitor, scheduler, caplog, t
 def test_refusal_by_a_proxy_names_its_status(monitor, monkeypatch):
     monkeypatch.setenv("no_proxy", "")
     proxied = build_opener(ProxyHandler({"https": monitor.url}))
-    monkeypatch.setattr("leaselib._runtime.notifications.pings.request.opener", lambda: proxied)
+    monkeypatch.setattr("leaselib._engine.runtime.notifications.pings.request.opener", lambda: proxied)
     with pytest.raises(TransientPingError, match=r"the proxy answered with HTTP status 407\. .*no_proxy"):
         send_ping(f"https://127.0.0.1:{monitor.server_port}/SECRET", 20)
     gc.collect()
@@ -356,7 +356,7 @@ import sys, sentry_sdk
 from opentelemetry.instrumentation.urllib import URLLibInstrumentor
 from opentelemetry.sdk.trace import TracerProvider, export
 from urllib.request import urlopen
-from leaselib._runtime.notifications.pings.request import send_ping
+from leaselib._engine.runtime.notifications.pings.request import send_ping
 
 provider = TracerProvider()
 provider.add_span_processor(export.SimpleSpanProcessor(export.ConsoleSpanExporter()))
@@ -431,7 +431,7 @@ def test_hanging_request_times_out(monitor, scheduler):
 
 
 def test_full_queue_drops_the_oldest_pings_and_warns_once(monitor, monkeypatch, caplog):
-    monkeypatch.setattr("leaselib._runtime.notifications.pings.sending.QUEUE_SIZE", 2)
+    monkeypatch.setattr("leaselib._engine.runtime.notifications.pings.sending.QUEUE_SIZE", 2)
     monitor.responses["/0"] = ["hang"]
     pings = Pings()
     for number in range(6):
@@ -536,7 +536,7 @@ scheduler.run_now("child")
 IMPORT_CHECK_PROGRAM = """
 import ssl, sys
 from leaselib import MemoryStore, Scheduler
-from leaselib._runtime.notifications.pings import sending as pings
+from leaselib._engine.runtime.notifications.pings import sending as pings
 
 Scheduler(MemoryStore(), ping=sys.argv[1] + "/1")
 before = set(sys.modules)

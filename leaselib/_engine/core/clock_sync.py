@@ -1,0 +1,150 @@
+"""Keeps the estimate of the store's clock current, and reacts to clock steps and data loss.
+
+Data loss shows in the store's *epoch*, an ID of its data that changes when the store is emptied or replaced. A *probe*
+is a request that is sent to learn the store's time and epoch, and whether the store is available.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from leaselib._engine.core.io.outbox import PendingRequest
+from leaselib._engine.core.io.store_clock import CLOCK_STEP_MS
+from leaselib._engine.core.shared_state import CoreState
+from leaselib._engine.core.state.job import ErrorScope, LoadedJob
+from leaselib._leases.records import Pong
+from leaselib._leases.requests import Ping
+from leaselib._util.clock import to_ms
+from leaselib.errors import StoreError
+
+WALL_CLOCK_STEP_MS = 200
+"""If the wall clock moves this far against the boot clock, the store's clock may have been set as well."""
+MIN_REWIND_MS = 10_000
+"""If the store's clock is set back by more than this, the waiting stored jobs are loaded to correct their due times.
+
+After a smaller step, they wait for the clock to catch up.
+"""
+
+
+class ClockSync:
+    """Samples the store's clock and epoch from responses, and sends a probe when no response supplies them."""
+
+    def __init__(self, core: CoreState) -> None:
+        self._core = core
+        self._clock = core.health.clock
+        self._interval_ms = core.timing.max_clock_sync_interval_ms
+        self._wall_offset_ms: int | None = None
+        self.probe_needed = True
+
+    def job_added(self, job: LoadedJob) -> None:
+        """Shorten the probe interval to half the job's lease, to notice an outage that can expire a lease.
+
+        After such an outage, claims are deferred so that healthy runners can renew their leases. If the outage went
+        unnoticed, this instance's next claim could end one of their runs.
+        """
+        needed_ms = max(self._core.timing.min_clock_sync_interval_ms, job.options.lease_ms // 2)
+        self._interval_ms = min(self._interval_ms, needed_ms)
+
+    def due_ms(self, now_ms: int) -> int:
+        """Return when the next probe is due."""
+        last_sample_ms = self._clock.last_sample_ms
+        return now_ms if last_sample_ms is None else last_sample_ms + self._interval_ms
+
+    def tick(self, now_ms: int, wall_ms: int) -> None:
+        """Send a probe after a long silence, or after a step of this machine's wall clock."""
+        previous_offset_ms = self._wall_offset_ms
+        self._wall_offset_ms = wall_ms - now_ms
+        stepped = previous_offset_ms is not None and abs(self._wall_offset_ms - previous_offset_ms) > WALL_CLOCK_STEP_MS
+        if stepped or now_ms >= self.due_ms(now_ms):
+            self.probe_needed = True
+        if self.probe_needed:
+            self.send_probe()
+
+    def send_probe(self) -> None:
+        """Queue a read-only probe, except during an outage, when every retry carries a probe."""
+        if self._core.health.main.is_healthy:
+            self.probe_needed = False
+            self._core.outbox.send(Probe(self._core, self, write=False))
+
+    def observe(self, store_ms: int, epoch: str, sent_ms: int, now_ms: int, job: str | None = None) -> None:
+        """Process the time and epoch in a response. On a sharded store only a job's own epoch is meaningful."""
+        core = self._core
+        epoch_applies = job is not None or not core.is_sharded
+        if epoch_applies and core.health.detect_reset(epoch, job, store_ms):
+            lost_jobs = core.jobs if job is None else [job]
+            self._replan(lost_jobs, now_ms)  # Pauses and overrides were lost too.
+            core.mark_unregistered(lost_jobs)
+            core.instance.on_report_changed()
+
+        # The responses of a batch share `now_ms`. One sample is enough for them, unless the clock has stepped.
+        batch_was_sampled = self._clock.last_sample_ms == now_ms
+        if batch_was_sampled and abs(store_ms - core.store_ms(now_ms)) <= CLOCK_STEP_MS:
+            return
+        step_ms = self._clock.add_sample(sent_ms, now_ms, store_ms)
+        core.instance.attendance.mark_attended(core.store_ms(now_ms))
+        if step_ms < 0:
+            self._rewind(now_ms)
+        if step_ms < -MIN_REWIND_MS:
+            core.instance.on_clock_set_back(store_ms)
+
+    def _rewind(self, now_ms: int) -> None:
+        """Plan all jobs again after the store's clock was set back.
+
+        Slots before the planned ones may be in the future again. Leases may end too far ahead, until a claim makes the
+        store shorten them.
+        """
+        core = self._core
+        core.awake_since_ms = min(core.awake_since_ms, core.store_ms(now_ms))
+        for job in core.jobs.values():
+            job.rewind(core.store_ms(now_ms))
+        self._replan(core.jobs, now_ms)
+
+    def _replan(self, names: Collection[str], now_ms: int) -> None:
+        """Plan jobs again. A claim that has been sent may have won, so it stays."""
+        core = self._core
+        core.mark_stale(names)
+        for name in names:
+            job = core.jobs.get(name)
+            if job is not None and (job.next_claim is None or job.next_claim.token is None):
+                core.replan(job, now_ms)
+
+
+class Probe(PendingRequest[Pong]):
+    """Requests the store's clock and epoch. During an outage it also writes, because a full disk is still readable."""
+
+    def __init__(self, core: CoreState, clock_sync: ClockSync, *, write: bool) -> None:
+        self._core = core
+        self._clock_sync = clock_sync
+        self._write = write
+
+    def build(self, now_ms: int) -> Ping:
+        return Ping(write=self._write, job=self._routing_job())
+
+    def _routing_job(self) -> str:
+        """Return a job name that directs the probe to this shard."""
+        jobs = self._core.jobs
+        for job in jobs.values():
+            if not job.store_errors:
+                return job.name
+        if self._write and self._core.is_sharded:
+            return next(iter(jobs), "")  # While a shard is down, all of its jobs may be failing.
+        return ""
+
+    def on_response(self, response: Pong, sent_ms: int, now_ms: int) -> None:
+        self._clock_sync.observe(to_ms(response.now), response.epoch, sent_ms, now_ms)
+        if self._write:
+            for job in self._core.jobs.values():
+                self._core.health.clear_job_error(job, ErrorScope.SHARD)
+
+    def on_error(self, error: StoreError, now_ms: int) -> None:
+        if error.job is None:
+            return  # The whole store is down, and the coordinator adds a new probe to each retry.
+        core = self._core
+        job = core.jobs.get(error.job)
+        if not error.transient:
+            self._clock_sync.probe_needed = True  # This job's records are malformed; try another job.
+            if job is not None:
+                core.health.record_job_error(job, ErrorScope.CLAIM, error)  # A response to a slot's claim clears it.
+        elif job is not None and not any(other.store_errors for other in core.jobs.values()):
+            # One failing job is enough to report the outage of the whole shard.
+            core.health.record_job_error(job, ErrorScope.SHARD, error)

@@ -1,0 +1,355 @@
+"""Decides which claim gets the next free thread.
+
+Threads are shared fairly between sources. A *source* is the stored jobs of one handler, or all jobs in code together.
+So an instance with two handlers and ten jobs in code has three sources. A source takes a *turn* when one of its claims
+is sent.
+
+A *lane* holds the claims of one shard that are waiting for a thread. All lanes share the instance's threads.
+
+A waiting claim has a *ticket*, a serial number that its entry in the lane's heap has too. Removing the claim only
+clears its ticket, which is cheaper than searching the heap. An entry whose ticket no longer matches is ignored.
+
+A takeover goes first, and then a manual run for which a caller is waiting. Otherwise the thread goes to the source
+with the fewest threads, and sources take turns on a tie. Within a source, the oldest slot goes first, and claims that
+keep failing go last. A claim *keeps failing* if the store has answered it with an error twice.
+
+Two more rules keep a source's long runs from using up the share of its other jobs. Suppose that an instance has 4
+threads, and that two long exports, both jobs in code, hold 2 of them. A handler with a backlog of mails would then get
+every thread that becomes free.
+
+- While all of a source's threads have long runs, its short jobs get *extra turns*, as if they were a source without
+  threads. So a quick job in code still starts. The source gets no further extra turn while that job runs, so the other
+  sources lose at most one thread, even if the job turns out not to be short.
+- The jobs in code are unrelated to each other, so a third long one must not wait for the two exports. The jobs in code
+  are *owed a turn* once other sources have gone ahead of them as many times in a row as the instance has threads. So
+  after 4 mails have started on the other 2 threads, the third long job starts next. A fourth gets no such turn, because
+  the jobs in code would then hold every thread.
+
+Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
+
+Add no exception to these rules: threads are limited, so favoring one kind of job delays another.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable
+
+from leaselib._engine.core.state.capacity import CODE_SOURCE, Reservation, Source, WorkerCapacity
+from leaselib._engine.core.state.job import Claim, Urgency
+
+SAME_AGE_MS = 1_000
+"""Slots in the same interval of this length count as equally old when queues are ranked or shuffled.
+
+If queues were ranked by exact age, shards would wait for each other. If claims were shuffled only among equal slots,
+all instances would still claim the same slots.
+"""
+SHORTAGE_MEMORY_MS = 10_000
+"""How long after a claim last waited for a thread its source still counts as short of threads."""
+
+_Entry = tuple[int, bool, int, float, int, Claim]  # Urgency, keeps_failing, age, a random number, ticket and claim.
+_Rank = tuple[int, int, int, int]
+"""A source's place in the order: `(urgency, running, last_turn, age)`. The lowest rank gets the next thread.
+
+`urgency` is the `Urgency` of its first claim, and `age` is that claim's slot divided by `SAME_AGE_MS`. `running` is the
+number of threads that the source has, and `last_turn` is the serial number of its latest turn.
+"""
+
+
+class _Queue:
+    """The ready claims of one source on one shard.
+
+    Attributes:
+        heap: An entry for each claim. It also has the leftover entries of removed claims.
+        short: An ordered set of the claims whose runs are expected to be short, without those that keep failing.
+        expected_starts: The number of ready claims of each kind, without those that keep failing.
+    """
+
+    def __init__(self, source: Source) -> None:
+        self.source = source
+        self.heap: list[_Entry] = []
+        self.short: OrderedDict[Claim, None] = OrderedDict()
+        self.size = 0
+        self.expected_starts: Counter[type[Claim]] = Counter()
+
+    def first(self) -> Claim:
+        while True:
+            _, _, _, _, ticket, claim = self.heap[0]
+            if claim.ticket == ticket:
+                return claim
+            heapq.heappop(self.heap)
+
+    def claims(self) -> list[Claim]:
+        return [claim for _, _, _, _, ticket, claim in self.heap if claim.ticket == ticket]
+
+    def room(self) -> int:
+        """Return how many more threads a limited handler may have. `limits` checks a takeover later."""
+        source = self.source
+        if self.first().urgency == Urgency.TAKEOVER:
+            return source.limit - source.running
+        return source.room()
+
+    def has_short_turn(self) -> bool:
+        """Return whether a short job waits while all of the source's threads have long runs."""
+        return bool(self.short) and self.source.running > 0 and self.source.running_short == 0
+
+
+class Lane:
+    """The claims that one shard can send.
+
+    Attributes:
+        is_responsive: Returns whether the shard could send a claim soon. Other shards wait for it only then.
+        granted: The claims that already have a thread, in order.
+        queues: The other claims, by the name of their source. No queue is empty.
+        draw: The source of random numbers that `Dispatcher.shuffle` has set, or None while claims are in order of age.
+    """
+
+    def __init__(self, is_responsive: Callable[[int], bool]) -> None:
+        self.is_responsive = is_responsive
+        self.granted: deque[Claim] = deque()
+        self.queues: dict[str, _Queue] = {}
+        self.draw: Callable[[], float] | None = None
+
+
+class Dispatcher:
+    """Owns an instance's ready claims and thread reservations."""
+
+    def __init__(self, capacity: WorkerCapacity) -> None:
+        self.lanes: list[Lane] = []
+        self._capacity = capacity
+        self._sources: dict[str, Source] = {}
+        self._serials = itertools.count(1)
+        self._code = self._source(CODE_SOURCE)
+        self._turns_ahead_of_code = 0  # How many turns in a row other sources have taken while a job in code waited.
+
+    def set_limit(self, source: str, max_workers: int | None) -> Source:
+        """Limit the threads of a source, and return it."""
+        self._source(source).limit = max_workers or self._capacity.size
+        return self._source(source)
+
+    def _source(self, name: str) -> Source:
+        if name not in self._sources:
+            self._sources[name] = Source(limit=self._capacity.size)
+        return self._sources[name]
+
+    # Adding and removing claims
+
+    def add(self, lane: Lane, claim: Claim) -> None:
+        """Let a claim wait for a thread."""
+        if claim.ticket is not None:
+            self.discard(lane, claim)
+        name = claim.run_job.source
+        queue = lane.queues.get(name)
+        if queue is None:
+            queue = lane.queues[name] = _Queue(self._source(name))
+        claim.ticket = next(self._serials)
+        heapq.heappush(queue.heap, _entry(lane, claim, claim.ticket))
+        queue.size += 1
+        claim.is_short = claim.expects_short_run()
+        if not claim.keeps_failing:
+            queue.expected_starts[type(claim)] += 1
+            if claim.is_short:
+                queue.short[claim] = None
+
+    def discard(self, lane: Lane, claim: Claim) -> None:
+        """Remove a claim if it is waiting for a thread."""
+        if claim.ticket is None:
+            return
+        claim.ticket = None
+        name = claim.run_job.source
+        queue = lane.queues[name]
+        queue.size -= 1
+        if not claim.keeps_failing:
+            queue.expected_starts[type(claim)] -= 1
+        queue.short.pop(claim, None)
+        if queue.size == 0:
+            del lane.queues[name]
+            if not lane.queues:
+                lane.draw = None
+        elif len(queue.heap) > 2 * queue.size + 100:
+            # Discarded claims leave their entries in the heap. Rebuild it once those are the clear majority.
+            self._reorder(lane, queue)
+
+    def grant(self, lane: Lane, claim: Claim) -> bool:
+        """Give a claim a thread now, ahead of the waiting claims. Return False if its source cannot have one."""
+        source = self._source(claim.run_job.source)
+        if not self._has_worker_for(source):
+            return False
+        self.discard(lane, claim)
+        claim.is_short = claim.expects_short_run()
+        claim.is_extra_turn = False
+        claim.reservation = Reservation(self._capacity, source, is_short=claim.is_short)
+        lane.granted.append(claim)
+        return True
+
+    def shuffle(self, lane: Lane, draw: Callable[[], float]) -> None:
+        """Put claims of about the same age in random order, so that instances claim different slots.
+
+        New claims are shuffled too, until the lane's queues are empty.
+        """
+        if lane.draw is None and lane.queues:
+            lane.draw = draw
+            for queue in lane.queues.values():
+                self._reorder(lane, queue)
+
+    def _reorder(self, lane: Lane, queue: _Queue) -> None:
+        queue.heap = sorted(_entry(lane, claim, ticket) for *_, ticket, claim in queue.heap if claim.ticket == ticket)
+
+    # Assigning threads
+
+    def has_next(self, lane: Lane, now_ms: int) -> bool:
+        """Return whether `take` would return a claim."""
+        return _first_granted(lane) is not None or self._next_queue(lane, now_ms) is not None
+
+    def take(self, lane: Lane, now_ms: int) -> Claim | None:
+        """Return the shard's next claim with a thread reserved, or None if none can have one or other shards go first.
+
+        Call `count_turn` if the claim is then sent.
+        """
+        if lane.granted and (claim := _first_granted(lane)) is not None:
+            lane.granted.remove(claim)
+            return claim
+        queue = self._next_queue(lane, now_ms)
+        if queue is None:
+            return None
+        is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
+        claim = next(iter(queue.short)) if is_extra_turn else queue.first()
+        self.discard(lane, claim)
+        claim.is_extra_turn = is_extra_turn
+        claim.reservation = Reservation(self._capacity, queue.source, is_short=claim.is_short)
+        return claim
+
+    def _has_regular_turn(self, queue: _Queue, now_ms: int) -> bool:
+        """Return whether a source would get the next thread even without its short jobs."""
+        rank = self._regular_rank(queue)
+        urgency = rank[0]
+        if urgency < Urgency.IN_TURN:
+            return True  # Takeovers and awaited runs need no turn.
+        for lane in self.lanes:
+            if not lane.is_responsive(now_ms):
+                continue
+            for rival in lane.queues.values():
+                can_compete = rival.source is not queue.source and self._has_worker_for(rival.source)
+                if can_compete and self._regular_rank(rival) < rank:
+                    return False
+        return True
+
+    def _next_queue(self, lane: Lane, now_ms: int) -> _Queue | None:
+        """Return the queue that gets a thread next on a shard, or None if none is free or other shards go first."""
+        free = self._capacity.free
+        if not lane.queues or not free:
+            return None
+        queue = self._best_queue(lane)
+        if queue is None:
+            return None
+
+        # Keep one of the free threads for each other responsive shard that has a better claim.
+        shards_ahead = 0
+        for other in self.lanes:
+            if other is lane or not other.queues or not other.is_responsive(now_ms):
+                continue
+            rival = self._best_queue(other)
+            if rival is not None and self._rank(rival) < self._rank(queue):
+                shards_ahead += 1
+        source = queue.source
+        available = min(free, source.limit - source.running if source.shared is None else queue.room())
+        return queue if shards_ahead < available else None
+
+    def _best_queue(self, lane: Lane) -> _Queue | None:
+        eligible = [
+            queue
+            for queue in lane.queues.values()
+            if queue.source.running < queue.source.limit and (queue.source.shared is None or queue.room() > 0)
+        ]
+        return eligible[0] if len(eligible) == 1 else min(eligible, key=self._rank, default=None)
+
+    def _rank(self, queue: _Queue) -> _Rank:
+        """Return the better of the ranks for a regular turn and for a short job's extra turn."""
+        rank = self._regular_rank(queue)
+        if not queue.has_short_turn():
+            return rank
+        *_, age = rank
+        running = 0  # A short job competes as if its source had no thread. See `_Rank` for the order.
+        return min(rank, (Urgency.IN_TURN, running, queue.source.last_any_turn, age))
+
+    def _regular_rank(self, queue: _Queue) -> _Rank:
+        claim = queue.first()
+        source = queue.source
+        running = source.running
+        if source is self._code and self._is_code_owed_turn():
+            running = -1  # Ahead even of the sources that have no thread.
+        return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
+
+    def _is_code_owed_turn(self) -> bool:
+        has_waited_a_round = self._turns_ahead_of_code >= self._capacity.size
+        would_hold_every_thread = self._code.running + 1 >= self._code.limit
+        return has_waited_a_round and not would_hold_every_thread
+
+    def _has_worker_for(self, source: Source) -> bool:
+        return self._capacity.free > 0 and source.room() > 0
+
+    def count_turn(self, claim: Claim) -> None:
+        """Count the turn of a claim that is being sent. One that expires or is deferred instead uses no turn."""
+        source = self._sources[claim.run_job.source]
+        source.last_any_turn = next(self._serials)
+        if not claim.is_extra_turn:
+            source.last_turn = source.last_any_turn
+        elif source is self._code:
+            return  # A short job's turn must not use up the one that the other jobs in code are owed.
+        is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
+        if is_code_waiting:
+            self._turns_ahead_of_code += 1
+        else:
+            self._turns_ahead_of_code = 0
+
+    # Inspection
+
+    def waiting(self, lane: Lane) -> list[Claim]:
+        """Return all of a shard's unsent claims."""
+        return list(itertools.chain(lane.granted, *map(_Queue.claims, lane.queues.values())))
+
+    def upcoming(self, lane: Lane, limit: int) -> list[Claim]:
+        """Return about `limit` claims that are likely to be sent next."""
+        claims = []
+        for queue in lane.queues.values():
+            entries = []
+            for _ in range(min(queue.size, 1 + limit // len(lane.queues))):
+                claims.append(queue.first())
+                entries.append(heapq.heappop(queue.heap))
+            for entry in entries:
+                heapq.heappush(queue.heap, entry)
+        return claims[:limit]
+
+    def count(self, source: str, kind: type[Claim], now_ms: int) -> int:
+        """Return how many claims of a source and a kind wait and are expected to start."""
+        total = 0
+        for lane in self.lanes:
+            if source in lane.queues and lane.is_responsive(now_ms):
+                total += lane.queues[source].expected_starts[kind]
+        return total
+
+    def note_shortages(self, lane: Lane, now_ms: int) -> None:
+        """Remember which sources have claims that must wait for a thread."""
+        for queue in lane.queues.values():
+            if not self._has_worker_for(queue.source):
+                queue.source.shortage_ms = now_ms
+
+    def lacks_workers(self, source: str, now_ms: int) -> bool:
+        """Return whether claims of a source have recently had to wait for a thread."""
+        shortage_ms = self._source(source).shortage_ms
+        return shortage_ms is not None and now_ms - shortage_ms <= SHORTAGE_MEMORY_MS
+
+
+def _entry(lane: Lane, claim: Claim, ticket: int) -> _Entry:
+    if lane.draw is None:
+        return claim.urgency, claim.keeps_failing, claim.slot_ms, 0, ticket, claim
+    return claim.urgency, claim.keeps_failing, claim.slot_ms // SAME_AGE_MS, lane.draw(), ticket, claim
+
+
+def _first_granted(lane: Lane) -> Claim | None:
+    for claim in lane.granted:
+        if claim.is_sendable:
+            return claim
+    return None

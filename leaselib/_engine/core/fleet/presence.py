@@ -1,0 +1,107 @@
+"""Publish an instance's presence report, from which other instances and monitoring learn that it is running."""
+
+from __future__ import annotations
+
+import json
+
+from leaselib._engine.core.jobs.code_jobs import CodeJob
+from leaselib._engine.core.polls import InstancePoll
+from leaselib._engine.core.shared_state import InstanceState
+from leaselib._engine.core.timing import is_due
+from leaselib._leases.formats.entries import EntryKind, short_digest
+from leaselib._leases.requests import PutEntry
+
+MAX_INSTANCE_ENTRIES = 1_000
+LOAD_CHECKS_PER_REPORT = 6
+"""How often between two reports an instance checks whether it has run out of threads or recovered."""
+
+
+class Presence(InstancePoll[bool]):
+    """Writes the report periodically, and sooner after a change, as when the instance runs out of threads.
+
+    It also asks for a check of the instance's *registrations*, the stored definitions of its jobs in code. It does so
+    periodically, and after a gap in its reports, when other instances may have dropped its registrations.
+    """
+
+    purpose = "report this instance's presence"
+
+    def __init__(self, instance: InstanceState, interval_ms: int) -> None:
+        super().__init__(instance, interval_ms)
+        instance.on_report_changed = lambda: self.bring_forward(instance.timing.presence_debounce_ms)
+        self._reported_full = False
+        self.load_check_due_ms = 0
+        self._last_report_ms = 0
+        # The interval that the last report has stated. It can be shorter than usual while a handler's call is hung.
+        self._promised_interval_ms = interval_ms
+        self._registration_due_ms: int | None = None
+
+    def first_delay_ms(self) -> int:
+        return self._core.timing.presence_debounce_ms
+
+    def next_delay_ms(self) -> int:
+        return self._core.jittered_ms(self._instance.presence_interval_ms)
+
+    def tick(self, now_ms: int) -> None:
+        if now_ms >= self.load_check_due_ms:
+            self.load_check_due_ms = now_ms + self._interval_ms // LOAD_CHECKS_PER_REPORT
+            if self._is_full() != self._reported_full:
+                self.bring_forward()
+        super().tick(now_ms)
+
+    def _is_full(self) -> bool:
+        """Return whether claims are waiting because all threads are busy."""
+        return not self._instance.capacity.free and any(core.lane.queues for core in self._instance.core_states)
+
+    def skip_rounds(self, resume_ms: int, until_ms: int) -> None:
+        """Count the reports that a simulation's clock jumps over as sent.
+
+        The clock jumps to `resume_ms`, and all instances report again by `until_ms`. Move the check of the
+        registrations to after `until_ms`, because an earlier check could take the other instances for dead.
+        """
+        self._skip_to(resume_ms)
+        if self._registration_due_ms is not None:
+            self._registration_due_ms += until_ms - self._last_report_ms
+        self._last_report_ms = resume_ms
+
+    def stop(self) -> None:
+        """Publish that the instance has shut down cleanly."""
+        self._core.outbox.send(self)
+
+    def build(self, now_ms: int) -> PutEntry:
+        instance = self._instance
+        if not instance.group:
+            instance.group = self._form_group()
+        self._wanted_within_ms = None  # Cancel any `bring_forward`, because this report has all changes so far.
+        self._reported_full = self._is_full()
+        report = instance.report(stopped=self._core.stopping)
+        return PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode(), keep=MAX_INSTANCE_ENTRIES)
+
+    def _form_group(self) -> str:
+        """Mark the instance's current jobs in code, and return their digest.
+
+        Instances with the same digest form a *group*, and share one registration of each marked job.
+        """
+        definitions = []
+        for core in self._instance.core_states:
+            for job in core.jobs.values():
+                if isinstance(job, CodeJob):
+                    job.in_group = True
+                    definitions.append((job.name, job.definition_text))
+        return short_digest(json.dumps(sorted(definitions)))
+
+    def on_response(self, response: bool, sent_ms: int, now_ms: int) -> None:
+        self.schedule_next(now_ms)
+        self._instance.announced = True
+        # Other instances drop the registrations of an instance that seems to be dead, or that they have not seen yet.
+        entry_existed = response
+        was_silent = now_ms - self._last_report_ms > 2 * self._promised_interval_ms
+        seemed_dead = was_silent or not entry_existed
+        self._last_report_ms = sent_ms
+        self._promised_interval_ms = self._instance.presence_interval_ms
+        if seemed_dead or is_due(self._registration_due_ms, now_ms):
+            # Have the registrations checked now, and plan the next check. If this instance seemed dead, another one may
+            # drop them just after this check. The short delay then makes one of the next reports check again.
+            delay_ms = self._interval_ms // 2 if seemed_dead else self._core.timing.job_refresh_interval_ms
+            self._registration_due_ms = now_ms + delay_ms
+            for core in self._instance.core_states:
+                core.mark_unregistered(core.jobs)

@@ -1,0 +1,10 @@
+"""Finds the stored jobs that this instance should load. `jobs.loading` then reads and plans them.
+
+| module | question |
+| --- | --- |
+| `poll` | When is the store asked? It sends the queries of the modules below in one round trip. |
+| `due_jobs`, `due_scan` | Which jobs are due soon? The first covers all handlers, and the second one of them. |
+| `pause_reading` | Which handlers are paused? |
+| `unfinished_jobs` | Which jobs are running, and which have a dead run? |
+| `rewind` | Which due times are wrong, after the store's clock was set back? |
+"""

@@ -1,0 +1,76 @@
+"""Find the due stored jobs of each of this instance's handlers, so that they are loaded into memory and can start.
+
+An instance polls the store periodically, and each poll is a *round*. In a round, each handler's `DueScan` reads the
+index of due jobs, and asks for about as many to be loaded as can start soon. If more jobs are due, the handler has a
+*backlog* (`has_more`). Its scan then continues as the loaded jobs start, without waiting for the next round.
+"""
+
+from __future__ import annotations
+
+from leaselib._engine.core.shared_state import InstanceState
+from leaselib._engine.core.stored_poll.due_scan import DueScan
+from leaselib._leases.formats.presence import HANDLER_PREFIX
+
+
+class DueJobs:
+    """The scans of all handlers."""
+
+    def __init__(self, instance: InstanceState) -> None:
+        self._instance = instance
+        self._scans: dict[str, DueScan] = {}
+        self._last_recovery_ms: int | None = None
+
+    def start_round(self, now_ms: int) -> None:
+        """Start each handler's scan. Omit those that cannot start jobs here for now. Their jobs stay due."""
+        instance = self._instance
+        store_ms = instance.poll_core.store_ms(now_ms)
+        hung = instance.hung_keys()
+        self._retry_unloadable_jobs(now_ms)
+        enqueued, instance.enqueued = instance.enqueued, {}
+        for handler in instance.handlers:
+            # On the first round with this handler, record the time. The planner needs it to tell whether a late slot
+            # was missed during downtime.
+            instance.attendance.watching_since_ms(handler, store_ms)
+            is_paused = instance.handler_pauses.stops_all_jobs(handler, store_ms)
+            awaits_turn = handler in instance.limiters and instance.limiters[handler].awaits_turn
+            if is_paused or awaits_turn or HANDLER_PREFIX + handler in hung:
+                self._scans.pop(handler, None)
+                continue
+            if handler not in self._scans:
+                self._scans[handler] = DueScan(instance, handler)
+            scan = self._scans[handler]
+            # If this process has just enqueued a job, load it in this round's batch, which saves a round trip.
+            # In a backlog that gains nothing, because the job would wait anyway. On a sharded store it is unsafe: this
+            # round also reads which handlers are paused, and the job could arrive first and start despite a pause.
+            if handler in enqueued and not scan.has_more and not instance.poll_core.is_sharded:
+                instance.poll_core.jobs_to_prefetch.append(enqueued[handler])
+            scan.start_round(now_ms)
+
+    def _retry_unloadable_jobs(self, now_ms: int) -> None:
+        """End the backoffs that have expired, and all of them after an outage.
+
+        A job that could not be loaded can get a backoff. The scans skip the job until its backoff ends.
+        """
+        instance = self._instance
+        recovery_ms = max(core.health.recovered_ms or 0 for core in instance.core_states)
+        if recovery_ms != self._last_recovery_ms:
+            self._last_recovery_ms = recovery_ms
+            instance.load_backoffs.clear()
+        instance.load_backoffs.prune(now_ms)
+
+    def scans_to_continue(self, now_ms: int) -> list[DueScan]:
+        """Return the scans to continue now. All wait while jobs are loading, because those need threads first."""
+        scans = [scan for scan in self._scans.values() if scan.has_more]
+        if not scans or self._instance.poll_core.stopping or self._is_loading_jobs(now_ms):
+            return []
+        return [scan for scan in scans if scan.needs_more(now_ms)]
+
+    def _is_loading_jobs(self, now_ms: int) -> bool:
+        """Return whether any job is about to be loaded. A slow or failed shard is ignored, so it delays no other."""
+        if self._instance.awaiting_shard_lookup:
+            return True
+        for core in self._instance.core_states:
+            has_jobs_to_load = core.stale_jobs or core.pending_loads
+            if has_jobs_to_load and core.is_responsive(now_ms):
+                return True
+        return False

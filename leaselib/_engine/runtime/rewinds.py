@@ -1,0 +1,80 @@
+"""The thread that holds work and sends the alert after the store has gone back in time. See `core.rewind_watch`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from leaselib._engine.core import InstanceState
+from leaselib._engine.runtime.thread_group import ThreadGroup
+from leaselib._jobs.fleet.marks import Rewind
+from leaselib._jobs.wording import remedies
+from leaselib._operations.rewinds import RewindHold
+from leaselib._util import clock
+from leaselib._util.patience import Patience
+from leaselib.errors import StoreError
+from leaselib.stores import Store
+
+GRACE_S = 1.5
+"""How long an instance waits before it loads jobs again, so that the others can hold the work that they know about."""
+RETRY_S = 0.5
+
+
+class Rewinds:
+    """Handles the rewinds of one instance. The callbacks are called with the engine lock held."""
+
+    def __init__(
+        self,
+        store: Store,
+        group: ThreadGroup,
+        instance: InstanceState,
+        *,
+        emit: Callable[..., None],
+        is_stopping: Callable[[], bool],
+    ) -> None:
+        self._store = store
+        self._group = group
+        self._instance = instance
+        self._emit = emit
+        self._is_stopping = is_stopping
+
+    def start(self, rewind: Rewind) -> None:
+        """Handle a rewind in a new thread. The caller holds the lock."""
+        try:
+            self._group.spawn("rewind", partial(self._run, rewind))
+        except RuntimeError as error:
+            self._instance.open_rewinds -= 1
+            self._report(remedies.describe_rewind(rewind, 0, str(error)))
+
+    def _run(self, rewind: Rewind) -> None:
+        try:
+            if self._hold(rewind):
+                clock.sleep(GRACE_S)
+        except Exception:  # noqa: BLE001
+            with self._group.lock:
+                self._group.report_internal_error()
+        finally:
+            with self._group.lock:
+                self._instance.open_rewinds -= 1
+
+    def _hold(self, rewind: Rewind) -> bool:
+        """Hold the work and report the rewind. Return False if the store was emptied, which the core reports itself."""
+        hold, problem = RewindHold(self._store._bind(), rewind), None
+        while True:
+            try:
+                with self._store.temporary_connections(), Patience():
+                    if rewind.epoch not in (None, self._store.ping().epoch):
+                        return False
+                    hold.apply()
+                break
+            except StoreError as error:
+                if not error.transient or self._is_stopping():
+                    problem = str(error)
+                    break
+            clock.sleep(RETRY_S)
+        with self._group.lock:
+            self._report(remedies.describe_rewind(rewind, len(hold.jobs), problem))
+        return not self._is_stopping()
+
+    def _report(self, text: str) -> None:
+        self._emit("store_error", reason="reset", error=text)

@@ -1,0 +1,1 @@
+"""A job's stored definition, and the options and slots that follow from it."""

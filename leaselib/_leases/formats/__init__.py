@@ -1,0 +1,16 @@
+"""The stored formats that no lease rule reads, with their public views. This package performs no I/O.
+
+| module | what it stores |
+| --- | --- |
+| `entries` | The entry table, in which the next four are kept |
+| `audit` | The audit log |
+| `presence` | What each instance reports about itself |
+| `progress` | What a handler reports about its run |
+| `tallies` | How many runs of each handler an instance has ended, and when |
+| `checkpoints`, `diagnostics` | A run's checkpoint, result, traceback and log records |
+| `argument_types` | The arguments that JSON lacks |
+| `hints` | Nothing: a hint only passes through the store, from a web process to the dedicated workers |
+
+Instances of different releases share these formats, so JSON keys and array orders must never change. The formats of a
+job's record and of a run are in `_leases`, and that of an export is in `_operations.transfer`.
+"""

@@ -1,0 +1,86 @@
+"""The *tallies*, in which instances count the runs of each handler. `_monitoring.reports.activity` adds them up.
+
+An instance has about one entry for each hour in which it has run stored jobs. The entry has a `Tally` for each handler.
+Time is divided into *buckets* of five minutes, which are numbered from 1970 on the store's clock.
+
+Nobody samples the backlog, which is the number of due jobs that have not started. Instead, a tally records when its
+jobs became due and when they started. So it also describes a time at which no instance was running.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from leaselib._leases.formats.decoding import required
+from leaselib._leases.formats.entries import Entry
+
+BUCKET_MS = 300_000
+BUCKETS_PER_HOUR = 12
+BUCKETS_PER_DAY = 24 * BUCKETS_PER_HOUR
+RETENTION_MS = BUCKETS_PER_DAY * BUCKET_MS
+"""No report needs an entry that was written longer ago."""
+MAX_ENTRIES = 5_000
+"""The store evicts the oldest entries beyond this number, in case no instance deletes them."""
+
+BIN_DURATIONS_MS = tuple(2 ** (number / 4) - 1 for number in range(128))
+"""The duration in the middle of each *bin* of a histogram. There are four bins to a doubling, for up to 41 days."""
+BIN_ENDS_MS = tuple(2 ** ((number + 0.5) / 4) - 1 for number in range(len(BIN_DURATIONS_MS) - 1))
+"""Where each bin ends, except the last one, which has all longer durations."""
+
+
+@dataclass(slots=True)
+class Tally:
+    """What an instance has counted for one handler. Each key is a bucket.
+
+    Attributes:
+        successes: A histogram of the runs that have succeeded, with the number of runs in each bin of durations.
+        failures: The number of runs that have failed.
+        backlog_changes: The number of jobs that became due, minus the number that started. It covers only the jobs
+            that this instance has started.
+    """
+
+    successes: dict[int, list[int]] = field(default_factory=dict)
+    failures: dict[int, int] = field(default_factory=Counter)
+    backlog_changes: dict[int, int] = field(default_factory=Counter)
+
+
+def encode_tallies(tallies: Mapping[str, Tally]) -> str:
+    """Return the text of an entry with these tallies, which are given by handler."""
+    fields = {}
+    for handler, tally in tallies.items():
+        successes = {bucket: _pack(histogram) for bucket, histogram in tally.successes.items()}
+        fields[handler] = {"successes": successes, "failures": tally.failures, "backlog": tally.backlog_changes}
+    return json.dumps(fields, separators=(",", ":"))
+
+
+def decode_tallies(entry: Entry) -> dict[str, Tally]:
+    """Parse an entry, or raise one of `DECODE_ERRORS`."""
+    tallies = {}
+    for handler, fields in json.loads(entry.text).items():
+        successes = {int(bucket): _unpack(packed) for bucket, packed in fields["successes"].items()}
+        tally = tallies[handler] = Tally(successes, _by_bucket(fields["failures"]), _by_bucket(fields["backlog"]))
+        if min(tally.failures.values(), default=0) < 0:
+            raise ValueError("a number of failures is negative")
+    return tallies
+
+
+def _by_bucket(numbers: dict[str, Any]) -> dict[int, int]:
+    return {int(bucket): required(number, int) for bucket, number in numbers.items()}
+
+
+def _pack(histogram: list[int]) -> list[int]:
+    """Replace the leading zeros with their number. For example, `[0, 0, 0, 7, 1]` becomes `[3, 7, 1]`."""
+    zeros = next(index for index, count in enumerate(histogram) if count)
+    return [zeros, *histogram[zeros:]]
+
+
+def _unpack(packed: list[int]) -> list[int]:
+    zeros, *counts = packed
+    required(sum(packed), int)  # The sum is an integer only if every item is.
+    if min(packed) < 0 or zeros + len(counts) > len(BIN_DURATIONS_MS):
+        raise ValueError("a histogram is out of range")
+    return [0] * zeros + counts

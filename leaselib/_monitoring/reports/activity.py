@@ -1,0 +1,246 @@
+"""Add up the instances' tallies, to show how each handler's work has gone in the last hour and the last day.
+
+A *period* ends now, and consists of *steps* of equal length. Its last step is the current one, so the last hour is
+really 55 to 60 minutes long. A running instance can be a minute behind with its tallies.
+
+A job was part of the *backlog* from its due time until its start. The tallies describe the jobs that have started, and
+the handler's index of due jobs has the rest. A job that was deleted before its start is in neither.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import accumulate, pairwise, zip_longest
+from typing import Any, NamedTuple
+
+from leaselib._jobs.pauses.entries import PausesByHandler
+from leaselib._leases.formats.decoding import skip_invalid
+from leaselib._leases.formats.entries import Entry, EntryKind
+from leaselib._leases.formats.tallies import (
+    BIN_DURATIONS_MS,
+    BUCKET_MS,
+    BUCKETS_PER_DAY,
+    BUCKETS_PER_HOUR,
+    RETENTION_MS,
+    Tally,
+    decode_tallies,
+)
+from leaselib._leases.requests import FindJobs, ListEntries, Request
+from leaselib._leases.rules import MIN_TIME_MS
+from leaselib._monitoring.listing import COUNT_LIMIT, JobCount
+from leaselib._operations.storage import BoundStore
+from leaselib._util.clock import from_ms
+from leaselib._util.formatting import format_duration
+
+
+class Period(NamedTuple):
+    """A span of time that ends now. Both lengths are in buckets."""
+
+    label: str
+    length: int
+    step_length: int
+
+    def steps(self, now_ms: int) -> range:
+        """Return the first bucket of each step."""
+        end = (now_ms // BUCKET_MS // self.step_length + 1) * self.step_length
+        return range(end - self.length, end, self.step_length)
+
+
+HOUR = Period("last hour", BUCKETS_PER_HOUR, step_length=1)
+DAY = Period("last day", BUCKETS_PER_DAY, step_length=BUCKETS_PER_HOUR // 2)
+
+
+class Step(NamedTuple):
+    """The runs that ended in one step of a period."""
+
+    start: datetime
+    succeeded: int
+    failed: int
+
+
+@dataclass(frozen=True, slots=True)
+class Activity:
+    """The runs of one handler that ended in a period.
+
+    Attributes:
+        period: The period.
+        steps: Its steps, oldest first.
+        typical_duration_s: The median duration of the successful runs, to within about 10%.
+    """
+
+    period: Period
+    steps: tuple[Step, ...]
+    typical_duration_s: float | None
+
+    @property
+    def succeeded(self) -> int:
+        """The number of runs that succeeded."""
+        return sum(step.succeeded for step in self.steps)
+
+    @property
+    def failed(self) -> int:
+        """The number of runs that failed or were interrupted, even if a later try has succeeded."""
+        return sum(step.failed for step in self.steps)
+
+    @property
+    def has_runs(self) -> bool:
+        """Whether any run succeeded or failed."""
+        return bool(self.succeeded or self.failed)
+
+    @property
+    def success_rate(self) -> float | None:
+        """The fraction of these runs that succeeded, or None if there were none."""
+        return self.succeeded / (self.succeeded + self.failed) if self.has_runs else None
+
+    def format_counts(self) -> str:
+        """Return a text such as `1,200 succeeded, 3 failed`. A count of 0 is omitted."""
+        counts = {"succeeded": self.succeeded, "failed": self.failed}
+        return ", ".join(f"{count:,} {verb}" for verb, count in counts.items() if count)
+
+    def format_success_rate(self) -> str:
+        """Return a text such as `99.9%`. It is rounded to `100%` or `0%` only if that is exact."""
+        rate = self.success_rate
+        if rate is None:
+            return ""
+        return f"{rate:.0%}" if rate in (0, 1) else f"{min(max(rate, 0.001), 0.999):.1%}"
+
+    def format_typical_duration(self) -> str:
+        """Return a text such as `250 ms`, or an empty one if no run has succeeded."""
+        seconds = self.typical_duration_s
+        if seconds is None:
+            return ""
+        if seconds >= 1:
+            return format_duration(seconds)
+        return f"{seconds * 1000:.0f} ms" if seconds else "under 1 ms"
+
+    def describe(self) -> str:
+        """Return a text such as `1,200 succeeded, 3 failed (99.8% success), typically 250 ms`."""
+        if not self.has_runs:
+            return "no runs"
+        text = f"{self.format_counts()} ({self.format_success_rate()} success)"
+        return f"{text}, typically {self.format_typical_duration()}" if self.succeeded else text
+
+
+class HandlerActivity(NamedTuple):
+    """The activity of one handler in both periods."""
+
+    hour: Activity
+    day: Activity
+
+
+class RecentActivity:
+    """The activity of all handlers at one point in time.
+
+    Attributes:
+        handlers: The handlers that have had a run in the last day.
+    """
+
+    def __init__(self, entries: Iterable[Entry], now_ms: int) -> None:
+        tallies = _tallies_by_handler(entries)
+        self._by_handler = {handler: _handler_activity(tallies[handler], now_ms) for handler in tallies}
+        self._without_runs = _handler_activity([], now_ms)
+        self.handlers = {name for name, found in self._by_handler.items() if found.day.has_runs}
+
+    def of(self, handler: str) -> HandlerActivity:
+        """Return the activity of any handler."""
+        return self._by_handler.get(handler, self._without_runs)
+
+
+class HandlerHistory(NamedTuple):
+    """A handler's activity, and for each period its backlog at the end of each step. The last step ends now."""
+
+    activity: HandlerActivity
+    backlogs: dict[Period, list[JobCount]]
+
+
+def read_activity(store: BoundStore, now_ms: int) -> RecentActivity:
+    """Read the activity of all handlers, in one round trip."""
+    return RecentActivity(store.send_request(_tally_query(now_ms)), now_ms)
+
+
+def read_handler_history(store: BoundStore, handler: str, now_ms: int) -> HandlerHistory:
+    """Read the activity and the backlog of one handler, in one round trip."""
+    ends_ms = sorted({*_step_ends_ms(HOUR, now_ms), *_step_ends_ms(DAY, now_ms)})
+    due_queries = [
+        FindJobs("due", handler, min_ms=start_ms, max_ms=end_ms - 1, limit=0, count_limit=COUNT_LIMIT + 1)
+        for start_ms, end_ms in pairwise([MIN_TIME_MS, *ends_ms])
+    ]
+    requests: list[Request[Any]] = [_tally_query(now_ms), ListEntries(EntryKind.HANDLER_PAUSES), *due_queries]
+    entries, pauses, *found = store.send_requests(requests)
+    tallies = _tallies_by_handler(entries).get(handler, [])
+    still_due = [JobCount.up_to(jobs.total, COUNT_LIMIT) for jobs in found]
+    if PausesByHandler(pauses).active_hold(now_ms):  # A pause of all jobs takes jobs out of the index.
+        still_due = [count._replace(capped=True) for count in still_due]
+    backlog_at = dict(zip(ends_ms, _backlog(tallies, still_due, ends_ms), strict=True))
+    backlogs = {period: [backlog_at[end_ms] for end_ms in _step_ends_ms(period, now_ms)] for period in (HOUR, DAY)}
+    return HandlerHistory(_handler_activity(tallies, now_ms), backlogs)
+
+
+def _tally_query(now_ms: int) -> ListEntries:
+    return ListEntries(EntryKind.TALLIES, since_ms=max(0, now_ms - RETENTION_MS))
+
+
+def _tallies_by_handler(entries: Iterable[Entry]) -> dict[str, list[Tally]]:
+    by_handler = defaultdict(list)
+    for tallies in skip_invalid(decode_tallies, entries):
+        for handler, tally in tallies.items():
+            by_handler[handler].append(tally)
+    return by_handler
+
+
+def _handler_activity(tallies: Sequence[Tally], now_ms: int) -> HandlerActivity:
+    histograms: dict[int, list[list[int]]] = defaultdict(list)
+    failures: dict[int, int] = defaultdict(int)
+    for tally in tallies:
+        for bucket, histogram in tally.successes.items():
+            histograms[bucket].append(histogram)
+        for bucket, count in tally.failures.items():
+            failures[bucket] += count
+
+    def activity_in(period: Period) -> Activity:
+        steps, step_histograms = [], []
+        for first in period.steps(now_ms):
+            buckets = range(first, first + period.step_length)
+            successes = _add_histograms(one for bucket in buckets for one in histograms[bucket])
+            steps.append(Step(from_ms(first * BUCKET_MS), sum(successes), sum(failures[one] for one in buckets)))
+            step_histograms.append(successes)
+        return Activity(period, tuple(steps), _median_s(_add_histograms(step_histograms)))
+
+    return HandlerActivity(activity_in(HOUR), activity_in(DAY))
+
+
+def _add_histograms(histograms: Iterable[list[int]]) -> list[int]:
+    return [sum(counts) for counts in zip_longest(*histograms, fillvalue=0)]
+
+
+def _median_s(histogram: list[int]) -> float | None:
+    """Return the median duration in a histogram. It has two significant digits, as the bins allow no more."""
+    total = sum(histogram)
+    if not total:
+        return None
+    median_bin = bisect_left(list(accumulate(histogram)), (total + 1) // 2)
+    return float(f"{round(BIN_DURATIONS_MS[median_bin]) / 1000:.2g}")
+
+
+def _step_ends_ms(period: Period, now_ms: int) -> list[int]:
+    """Return the first millisecond after each step. The last step includes `now_ms`."""
+    return [first * BUCKET_MS for first in period.steps(now_ms)[1:]] + [now_ms + 1]
+
+
+def _backlog(tallies: Sequence[Tally], still_due: Sequence[JobCount], ends_ms: Sequence[int]) -> list[JobCount]:
+    """Return the backlog just before each of the times in `ends_ms`.
+
+    For each of these times, `still_due` has the waiting jobs that became due since the previous one.
+    """
+    changes = [count.value for count in still_due]
+    for tally in tallies:
+        for bucket, change in tally.backlog_changes.items():
+            index = bisect_left(ends_ms, bucket * BUCKET_MS + 1)
+            if index < len(changes):  # A bucket is in the future if the store's clock was set back.
+                changes[index] += change
+    is_capped = accumulate((count.capped for count in still_due), max)
+    return [JobCount(max(0, value), capped) for value, capped in zip(accumulate(changes), is_capped, strict=True)]

@@ -1,0 +1,246 @@
+"""Read the jobs for the summary that `status` and the dashboard's first page show, at a bounded cost.
+
+A survey reads two sets of jobs:
+
+- The *roster* has the jobs that are read whatever their state. In a store with up to `SAMPLE_LIMIT` jobs, it has all of
+  them. In a larger store, it has up to that many jobs in code, and each handler's next jobs. A store also counts as
+  larger if the arguments and results of its jobs exceed `LARGE_VALUE_BUDGET`.
+- The *flagged* jobs are those that an index or an instance shows to be in trouble, paused or running. A *flag* is the
+  name of such a filter, for example `failed`. Here `lost` also covers the stored jobs with failed slots.
+
+The first survey reads all of these jobs. Later ones read those whose flags have changed, and a few others.
+`survey_selection` chooses the jobs. This module has three caches: `_FlagSampler` for the records of flagged jobs,
+`_RosterCache` for the roster's names, and a `RollingCache` for the view of each job.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from datetime import datetime
+from typing import NamedTuple
+
+from leaselib._jobs.pauses.entries import LastRestore
+from leaselib._leases.metadata import Pause
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import FindJobs
+from leaselib._monitoring.failed_slots import find_failed_slots
+from leaselib._monitoring.failures import cause_key, read_failed_jobs
+from leaselib._monitoring.large_values import TooMuchToRead
+from leaselib._monitoring.listing import SAMPLE_LIMIT, Counts, JobCount, JobFilter, JobListing
+from leaselib._monitoring.overview import read_views
+from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH, RollingCache
+from leaselib._monitoring.reports.summary import Survey
+from leaselib._monitoring.reports.survey_selection import (
+    Flagged,
+    jobs_to_watch,
+    list_waiting_jobs,
+    select_flagged,
+    take_in_turn,
+)
+from leaselib._monitoring.views import JobView
+from leaselib._util import clock
+
+FLAGS_READ_BY_COUNTING: tuple[JobFilter, ...] = ("hung", "blocked", "overdue", "running")
+"""Each survey reads the jobs with these flags anew. That costs little, because the `JobListing` has usually read them
+already in order to count them, and remembers them."""
+ROSTER_TTL_MS = 5_000
+LARGE_VALUE_BUDGET = 8_000_000
+"""How many characters of large values are worth reading in order to see every job."""
+OVER_BUDGET_TTL_MS = 300_000
+
+
+class _FleetState(NamedTuple):
+    """The facts that can change the state of many jobs at once, so that a change invalidates all cached views.
+
+    `programs` says which jobs the running instances can run. Each item is a pair: an instance's group, which identifies
+    its set of jobs in code, and the names of its handlers.
+    """
+
+    programs: set[tuple[str | None, Collection[str]]]
+    handler_pauses: dict[str, Pause]
+    last_restore: LastRestore | None
+
+
+class _RosterBasis(NamedTuple):
+    """The key of the cached roster, which is outdated if any value changes. Getting these values costs no reads."""
+
+    is_complete: bool
+    total: JobCount
+    paused: JobCount
+    handlers: Collection[str]
+
+
+class _Roster(NamedTuple):
+    """The jobs to read whatever their state, and what was learned while listing them.
+
+    Attributes:
+        backlogs: The number of waiting jobs, for each handler that has more of them than `names` includes.
+        handlers: The known handlers.
+        may_omit_failed_slots: Whether a job that is neither in `names` nor flagged may have failed slots.
+    """
+
+    names: list[str]
+    backlogs: dict[str, JobCount]
+    handlers: Collection[str]
+    basis: _RosterBasis | None
+    expires_ms: int
+    may_omit_failed_slots: bool = False
+
+
+class Surveyor:
+    """Takes surveys of one store. Threads can share it, because each cache replaces its content whole.
+
+    A job's view is cached until the job's flags or the `_FleetState` change. The `RollingCache` also rereads a few jobs
+    in each survey. It begins with the *watched* jobs: those that are on the screen, or are likely to change soon.
+    """
+
+    def __init__(self) -> None:
+        self._flags = _FlagSampler()
+        self._roster = _RosterCache()
+        self._views: RollingCache[JobView] = RollingCache()
+        self._watched: list[str] = []
+        self._over_budget_until_ms = 0
+
+    def take(self, listing: JobListing, counts: Counts, now: datetime) -> Survey:
+        """Return the current survey. `counts` are those of the listing."""
+        now_ms = clock.SYSTEM.boot_ms()
+        if counts["all"].value <= SAMPLE_LIMIT and now_ms >= self._over_budget_until_ms:
+            try:
+                return self._take(listing, counts, now, is_complete=True)
+            except TooMuchToRead:
+                self._over_budget_until_ms = now_ms + OVER_BUDGET_TTL_MS
+        return self._take(listing, counts, now, is_complete=False)
+
+    def _take(self, listing: JobListing, counts: Counts, now: datetime, *, is_complete: bool) -> Survey:
+        samples = self._flags.sample(listing, counts)
+        flagged = select_flagged(samples, counts)
+        roster = self._roster.current(listing, counts, flagged, is_complete=is_complete)
+        budget = LARGE_VALUE_BUDGET if is_complete else math.inf
+
+        def read(names: list[str]) -> dict[str, JobView]:
+            views = read_views(
+                listing.store, names, listing.fleet, now, with_failed_slots=True, large_value_budget=budget
+            )
+            return {view.name: view for view in views}
+
+        fleet_state = _fleet_state(listing)
+        names = [*roster.names, *flagged.flags_by_job]
+        fingerprints = {name: (fleet_state, flagged.flags_by_job.get(name)) for name in names}
+        jobs = [job for job in self._views.refresh(fingerprints, read, self._watched).values() if _exists(job)]
+        may_hide_problems = not is_complete and (roster.may_omit_failed_slots or _has_unread_flags(listing, counts))
+        has_unindexed_jobs = listing.has_unindexed_held_jobs or listing.fleet.handler_pauses.open_restore is not None
+        survey = Survey(
+            jobs,
+            is_complete,
+            roster.backlogs,
+            flagged.capped_handlers,
+            roster.handlers,
+            may_hide_problems,
+            may_omit_held_jobs=not is_complete and has_unindexed_jobs,
+        )
+        self._watched = jobs_to_watch(survey, now)
+        return survey
+
+
+class _FlagSampler:
+    """Finds the flagged jobs. It keeps the record of a failed or paused job for as long as the job has that flag."""
+
+    def __init__(self) -> None:
+        self._samples: dict[JobFilter, list[JobState]] = {}
+        self._causes: dict[str, str] = {}
+
+    def sample(self, listing: JobListing, counts: Counts) -> dict[JobFilter, list[JobState]]:
+        """Return the records of the first jobs with each flag."""
+        samples = {
+            flag: [job.state for job in listing.sample(flag).jobs]
+            for flag in FLAGS_READ_BY_COUNTING
+            if counts[flag].value
+        }
+        samples["lost"] = _choose_among_ranges(listing.records_with_ranges.records)
+        # `JobListing.counts` does not normally read the failed and paused jobs, and many can stay so for weeks. So read
+        # each of them only once, when it gets the flag.
+        paused = FindJobs("paused", min_ms=listing.now_ms + 1)
+        lasting: dict[JobFilter, list[str]] = {
+            "failed": self._choose_among_failed(listing) if counts["failed"].value else [],
+            "paused": list(listing.candidates([paused], SAMPLE_LIMIT)) if counts["paused"].value else [],
+        }
+        for flag, names in lasting.items():
+            records = {state.job: state for state in self._samples.get(flag, ())}
+            records |= listing.read_records([name for name in names if name not in records])
+            samples[flag] = [records[name] for name in names]
+        self._samples = samples
+        return samples
+
+    def _choose_among_failed(self, listing: JobListing) -> list[str]:
+        """Return the failed jobs or, if there are too many, some of each cause. Each job's cause is read only once."""
+        names = listing.failed_names.names
+        if len(names) <= SAMPLE_LIMIT:
+            return names
+        known = self._causes
+        causes = {name: known[name] for name in names if name in known}
+        unread = listing.while_there_is_time(name for name in names if name not in known)
+        for job in read_failed_jobs(listing, listing.read(unread)):
+            causes[job.name] = cause_key(job.handler, job.error)
+        self._causes = causes
+        return take_in_turn(causes, SAMPLE_LIMIT)
+
+
+def _choose_among_ranges(records: list[JobState]) -> list[JobState]:
+    """Return the jobs with ranges or, if there are too many, some of each handler, with and without lost slots."""
+    by_name = {record.job: record for record in records}
+    kinds = {record.job: (record.facts.handler, bool(record.facts.lost_ranges)) for record in records}
+    return [by_name[name] for name in take_in_turn(kinds, SAMPLE_LIMIT)]
+
+
+def _has_unread_flags(listing: JobListing, counts: Counts) -> bool:
+    """Return whether more jobs may be in trouble than a survey reads."""
+    has_stopped_counting = any(counts[flag].capped for flag in ("hung", "blocked", "overdue", "failed", "lost"))
+    return has_stopped_counting or max(counts["failed"].value, len(listing.records_with_ranges.records)) > SAMPLE_LIMIT
+
+
+class _RosterCache:
+    """Keeps the roster for `ROSTER_TTL_MS`, or until its basis changes."""
+
+    def __init__(self) -> None:
+        self._roster = _Roster([], {}, (), basis=None, expires_ms=0)
+
+    def current(self, listing: JobListing, counts: Counts, flagged: Flagged, *, is_complete: bool) -> _Roster:
+        handlers = listing.fleet.handlers | {handler for handler in flagged.handlers if handler is not None}
+        total = counts["all"]
+        basis = _RosterBasis(is_complete, total, counts["paused"], handlers)
+        now_ms = clock.SYSTEM.boot_ms()
+        roster = self._roster
+        # With so few jobs, each survey rereads all of them anyway, so caching their names would save little.
+        is_worth_reusing = total.value > READS_PER_REFRESH
+        if is_worth_reusing and roster.basis == basis and now_ms < roster.expires_ms:
+            return roster
+
+        may_omit = False
+        if is_complete:
+            names = list(listing.candidates([FindJobs("all")], SAMPLE_LIMIT))
+            backlogs: dict[str, JobCount] = {}
+        else:
+            handlers = handlers | listing.known_handlers
+            names, backlogs = list_waiting_jobs(listing, sorted(handlers))
+            names += listing.candidates([FindJobs("code")], SAMPLE_LIMIT)
+            may_omit = counts["code"].value > SAMPLE_LIMIT or listing.awaits_sweep
+        if may_omit and listing.is_thorough:
+            with_failed_slots = list(find_failed_slots(listing))
+            names += with_failed_slots[:SAMPLE_LIMIT]
+            may_omit = counts["code"].value > SAMPLE_LIMIT or len(with_failed_slots) > SAMPLE_LIMIT
+        roster = self._roster = _Roster(names, backlogs, handlers, basis, now_ms + ROSTER_TTL_MS, may_omit)
+        return roster
+
+
+def _fleet_state(listing: JobListing) -> _FleetState:
+    state = _FleetState(set(), listing.fleet.paused_handlers(listing.now_ms), listing.fleet.handler_pauses.last_restore)
+    for instance in listing.fleet.running:
+        group = instance.report.group if instance.report else None
+        state.programs.add((group, instance.handlers))
+    return state
+
+
+def _exists(job: JobView) -> bool:
+    """Return False for a job that has been deleted since it was listed. `read_views` gives such a job an empty view."""
+    return bool(job.versions or job.last or job.error or job.paused or job.lost)

@@ -1,0 +1,94 @@
+"""Choose the jobs for a *survey*: the limited set that is read for `status` and the dashboard's first page.
+
+The module `survey` calls these functions, and has the caches. In a store that is too large to read in full:
+
+1. `select_flagged` chooses among the jobs with a *flag*, which is a filter such as `failed`, `paused` or `running`.
+   If a flag has too many jobs, `take_in_turn` keeps a frequent problem from hiding a rare one.
+2. `list_waiting_jobs` finds each handler's next jobs, so that a healthy handler gets a row too. These jobs and the jobs
+   in code form the *roster*, which is read whatever the jobs' states are.
+3. `jobs_to_watch` chooses the jobs that the next survey reads again even if their flags have not changed.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Mapping
+from datetime import datetime
+from typing import NamedTuple
+
+from leaselib._leases.records import JobState
+from leaselib._leases.requests import FindJobs
+from leaselib._monitoring.listing import SAMPLE_LIMIT, Counts, JobCount, JobFilter, JobListing
+from leaselib._monitoring.reports.summary import MAX_ROWS_PER_HANDLER, Survey, summarize
+from leaselib._monitoring.views import JobView
+
+MAX_WATCHED_JOBS = 25
+"""How many jobs `jobs_to_watch` returns at most.
+
+Each survey rereads `READS_PER_REFRESH` cached jobs, the watched ones first. This is lower, so the others get a turn.
+"""
+WAITING_COUNT_LIMIT = 1_000
+
+
+class Flagged(NamedTuple):
+    """The flagged jobs to read. The handler None stands for the jobs in code.
+
+    Attributes:
+        flags_by_job: Each job's flags, with the record that was read for each.
+        handlers: The handlers of these jobs.
+        capped_handlers: The handlers that may have further flagged jobs.
+    """
+
+    flags_by_job: dict[str, list[tuple[JobFilter, JobState]]]
+    handlers: set[str | None]
+    capped_handlers: set[str | None]
+
+
+def select_flagged(samples: dict[JobFilter, list[JobState]], counts: Counts) -> Flagged:
+    """Return the flags of the sampled jobs."""
+    flagged = Flagged(defaultdict(list), set(), set())
+    for flag, states in samples.items():
+        for state in states:
+            flagged.flags_by_job[state.job].append((flag, state))
+        handlers = {state.facts.handler for state in states}
+        if counts[flag].capped or len(states) >= SAMPLE_LIMIT:
+            flagged.capped_handlers.update(handlers)
+        flagged.handlers.update(handlers)
+    return flagged
+
+
+def take_in_turn(kinds: Mapping[str, Hashable], limit: int) -> list[str]:
+    """Return up to `limit` jobs, given the kind of each: the first job of every kind, then the second, and so on."""
+    by_kind = defaultdict(list)
+    for name, kind in kinds.items():
+        by_kind[kind].append(name)
+    turns = {name: turn for names in by_kind.values() for turn, name in enumerate(names)}
+    return sorted(kinds, key=turns.__getitem__)[:limit]
+
+
+def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[str], dict[str, JobCount]]:
+    """Return each handler's next jobs, and the number of waiting jobs of each handler that has more."""
+    query = FindJobs("due", limit=MAX_ROWS_PER_HANDLER, count_limit=WAITING_COUNT_LIMIT + 1)
+    names = []
+    backlogs = {}
+    for handler, found in listing.find_by_handler(handlers, query).items():
+        if found.total > MAX_ROWS_PER_HANDLER:
+            backlogs[handler] = JobCount.up_to(found.total, WAITING_COUNT_LIMIT)
+        names += [entry.job for entry in found.jobs]
+    return names, backlogs
+
+
+def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:
+    """Return up to `MAX_WATCHED_JOBS` jobs that the next survey should read again.
+
+    The summary shows some jobs in their own rows, and combines the others into one row per handler. The jobs with their
+    own rows come first, because they are on the screen. Those that are likely to change soon follow. A job that does
+    not fit is normally still read again when it gets or loses a flag, such as `running`.
+    """
+    names = [row.name for row in summarize(survey, now, folds_one_offs=True) if isinstance(row, JobView)]
+    for job in survey.jobs:
+        is_due = job.next is not None and job.next <= now
+        awaits_repair = not job.failed and (job.needs_rerun or job.queued_reruns)
+        if is_due or job.unfinished or awaits_repair:
+            names.append(job.name)
+    return names[:MAX_WATCHED_JOBS]

@@ -1,0 +1,34 @@
+"""Let a checkpoint wait for the commit, because it stands for rows and jobs that a rollback would discard."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from leaselib._operations.transactions import hosts, journal
+from leaselib._system.hosts import flask_sessions
+from leaselib._system.hosts.commit_callbacks import Transaction
+from leaselib._system.hosts.django import transactions
+from leaselib.errors import ConfigurationError
+
+
+def save_checkpoint(save: Callable[[], None]) -> None:
+    """Call a function now, or if there is a transaction to follow, once its rows and its jobs are stored."""
+    if (transaction := _followed()) is None:
+        save()
+        return
+
+    def save_unless_finished() -> None:
+        with suppress(ConfigurationError):  # `ctx.finish()` has ended the run in the same transaction.
+            save()
+
+    journal.add_checkpoint(transaction, save_unless_finished)
+
+
+def _followed() -> Transaction | None:
+    """Prefer the transaction for which jobs wait, and then that of Django's default database."""
+    if with_jobs := next(filter(journal.has_calls, hosts.open_transactions()), None):
+        return with_jobs
+    if atomics := list(filter(transactions.will_commit, transactions.atomic_connections())):
+        return transactions.Atomic(min(atomics, key=lambda each: each.alias != "default"))
+    return flask_sessions.followed()
