@@ -6,8 +6,6 @@ All jobs are due before the instance starts. Time and CPU time count from its fi
 excludes the store's server. Parentheses give the ratio to the first size.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import logging

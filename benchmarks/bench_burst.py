@@ -6,8 +6,6 @@ Each instance is a process on the same machine as the server. Handlers do nothin
 `--seconds` are not counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import multiprocessing

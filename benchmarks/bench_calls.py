@@ -6,8 +6,6 @@ Rows that name no store use the memory store. Commands run in this process, so t
 cost.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import io

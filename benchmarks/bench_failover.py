@@ -5,8 +5,6 @@
 README.md describes the method. Trials mostly sleep, so they overlap, each with its own server.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

@@ -5,8 +5,6 @@
 Redis and PostgreSQL are 20 ms away, and each of SQLite's flushes takes 5 ms longer. Every library has ten threads.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import subprocess

@@ -5,8 +5,6 @@
 All programs run at the same time. Each has its own server, behind a proxy that counts its requests.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -5,8 +5,6 @@
 Three schedulers in one process share a backlog of one-offs, and a local store. Each job takes 5 ms.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import threading

@@ -7,8 +7,6 @@ skipped. In each round the libraries alternate, so that load on the machine affe
 with 10 and with 50 threads, and its better figure counts for the ratios.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import math

@@ -5,8 +5,6 @@ traffic. They get SIGHUP after a third of the time, and their databases restart 
 if an answer was wrong, or a read failed while its database was up.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

@@ -6,8 +6,6 @@ README.md explains the loads. Each round measures all versions on one server, an
 order. A ratio compares two measurements of one round, and is above 1 if this checkout is faster.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

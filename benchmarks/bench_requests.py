@@ -5,8 +5,6 @@
 README.md explains the figures. The requests, the worker and the proxy that delays the store are separate processes.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import math

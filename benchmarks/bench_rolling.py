@@ -5,8 +5,6 @@
 README.md describes the method.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

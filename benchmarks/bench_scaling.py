@@ -6,8 +6,6 @@ Each instance is a process on the same machine as the server. One instance and m
 median of the rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

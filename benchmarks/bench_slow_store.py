@@ -11,8 +11,6 @@ With --alerts, one job or eight jobs fail instead, and their alerts are timed. R
 failure until the alert is recorded as sent, divided by the time of a reply. They include opening a connection.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -6,8 +6,6 @@ gunicorn serves each site with one worker, and the stores are local. leaselib ru
 a dedicated worker, and Huey in its consumer. All options have their defaults.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

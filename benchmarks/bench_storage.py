@@ -6,8 +6,6 @@ This is the file size for SQLite and the used memory for Redis. For PostgreSQL i
 before and after VACUUM FULL.
 """
 
-from __future__ import annotations
-
 import argparse
 import sqlite3
 from contextlib import closing

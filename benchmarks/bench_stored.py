@@ -5,8 +5,6 @@
 Each instance is a process of its own. `--large 0` or `--burst 0` skips that part.
 """
 
-from __future__ import annotations
-
 import argparse
 import collections
 import itertools

@@ -7,8 +7,6 @@ and for the dashboard's first page, and prints its time, CPU time and peak memor
 needs more than 5 seconds or 300 MB.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

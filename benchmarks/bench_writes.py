@@ -5,8 +5,6 @@
 Each server is measured twice: directly on loopback, and through a proxy that adds 20 ms and counts the round trips.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

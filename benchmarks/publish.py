@@ -6,8 +6,6 @@ Run it on an idle Linux machine. Each part is saved as soon as it has been measu
 The page names one setup, so another machine or other packages require measuring all parts.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The entry point for `python -m leaselib`."""
 
-from __future__ import annotations
-
 import sys
 
 from leaselib.cli import main

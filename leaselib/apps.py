@@ -1,7 +1,5 @@
 """What Django loads if `INSTALLED_APPS` names this package instead of `leaselib.integrations.django`."""
 
-from __future__ import annotations
-
 from django.apps import AppConfig
 
 from leaselib._util.logs import get_logger

@@ -1,7 +1,5 @@
 """The events that a scheduler passes to its listeners."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Draw the README's chart: how much later a job finishes after each fault."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Iterator, Sequence

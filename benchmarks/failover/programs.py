@@ -4,8 +4,6 @@ The programs run in their trial's folder. They read the store's URL, the instanc
 from the environment, and write the work that they do to the trial's journal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math

@@ -1,7 +1,5 @@
 """Turn the journals of failover trials into figures and tables."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import statistics

@@ -1,7 +1,5 @@
 """Run the instances of a library, inflict a fault on them, and keep the journal of each trial."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Draw the comparison with other libraries as an SVG for light and dark pages."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from html import escape

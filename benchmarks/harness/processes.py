@@ -1,7 +1,5 @@
 """Run the programs of libraries.py as processes, and measure them from the runs that they log. Requires Linux."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import itertools

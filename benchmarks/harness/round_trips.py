@@ -7,8 +7,6 @@
 A round trip is a batch of requests. The result is one line of JSON.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

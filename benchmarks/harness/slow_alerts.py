@@ -1,7 +1,5 @@
 """Let jobs fail together behind a proxy, and time their alerts. As a program, this file is the instance."""
 
-from __future__ import annotations
-
 import json
 import logging
 import queue

@@ -3,8 +3,6 @@
 The environment names what runs the job, the store's URL, and the pipe to which the job writes the time.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

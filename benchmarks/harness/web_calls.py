@@ -3,8 +3,6 @@
 It prints the times as JSON. The application's database is the store's, or SQLite in memory if the store is Redis.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -3,8 +3,6 @@
 It warms up, prints an empty line, and waits for one. It then repeats the work, and prints its figures.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import statistics

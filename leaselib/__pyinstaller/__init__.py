@@ -1,7 +1,5 @@
 """The entry point through which PyInstaller finds the hooks in this folder."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -1,7 +1,5 @@
 """The values that are fixed when a run starts, so that every attempt of it receives the same ones."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

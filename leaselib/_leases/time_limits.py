@@ -28,8 +28,6 @@ Do not raise a limit to suit a slow store. After a failover, a request can spend
 With a longer limit, leases could expire meanwhile, and an instance that is shutting down might not record its outcomes.
 """
 
-from __future__ import annotations
-
 DEFAULT_TIMEOUT_S = 10.0
 REQUEST_TIMEOUT_S = DEFAULT_TIMEOUT_S / 2
 BRIEF_TIMEOUT_S = DEFAULT_TIMEOUT_S / 10

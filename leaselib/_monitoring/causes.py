@@ -1,7 +1,5 @@
 """Explain why an overdue slot has not started."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A summary keeps a thousand jobs in memory, but shows the values of only a few. W
 need 400 kB. So it replaces each large value with `OMITTED` as soon as its batch has been read. Never store such a job.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterable

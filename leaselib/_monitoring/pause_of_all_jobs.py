@@ -5,8 +5,6 @@ the request. The action's mark shows that (see `_jobs.pauses.entries`). An impor
 so the jobs that have been read are examined too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 

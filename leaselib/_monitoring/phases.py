@@ -6,8 +6,6 @@ list of a handler's jobs in the dashboard, and a column of `leaselib handlers`.
 A job has one phase, but can also have several problems, such as being overdue. `problems` finds those.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Decide what is wrong with a job, and what to do about it. The CLI, the dashboard and alerts present the result."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from enum import IntEnum, auto

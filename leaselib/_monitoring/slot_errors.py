@@ -5,8 +5,6 @@ with a timeout. Its row is that of the timeout, so dismissing the row must keep 
 KeyError elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import batched, islice
 from typing import NamedTuple

@@ -5,8 +5,6 @@ before 2.1 do not add the job to that index. So once the last such instance has 
 adds those that are missing. That pass is the *sweep*. An import can request one too. Other stores need none.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Derive from a run's times which of its attempts exceeded `max_runtime`. A hung handler stores no error."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from leaselib._leases.records import CANCELLED_PREFIX

@@ -8,8 +8,6 @@ then reads each handler's next jobs, and up to that many further jobs that are p
 later than that, unless its first delay is longer than a day.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple

@@ -5,8 +5,6 @@ the entries of the kind `AUDIT`, so every action is written there. But a site th
 kind within minutes. So the rarer actions also get a copy, with the same name, in a kind that has its own limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ A put normally reads the job and the store's time before it writes. If a recent 
 next name is probably unused too. `stored_jobs.editing` can then skip the read, and take the time from here.
 """
 
-from __future__ import annotations
-
 from leaselib._util import clock
 
 MAX_AGE_MS = 10_000

@@ -1,7 +1,5 @@
 """The interface through which a dedicated worker receives hints from its store."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

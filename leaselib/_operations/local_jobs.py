@@ -1,7 +1,5 @@
 """The jobs that this process defines in code, which the store does not know until an instance has registered them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Protocol
 

@@ -4,8 +4,6 @@ A restart of the store is short, and worth waiting for. In a longer outage, wait
 threads. So the retries stop once writes have been failing for `RESTART_MS`.
 """
 
-from __future__ import annotations
-
 RESTART_MS = 3_000
 QUIET_MS = 60_000
 """An outage ends after this long without a failure. A success does not end it, because other shards may be working."""

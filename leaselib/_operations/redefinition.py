@@ -3,8 +3,6 @@
 Rerunning a notebook cell creates another scheduler and another function, while the first scheduler keeps running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Protocol

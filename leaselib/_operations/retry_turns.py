@@ -8,8 +8,6 @@ single queue would be slower if other processes compete too, because its one act
 while it sleeps after a conflict. The queues only reduce conflicts: the store still checks each write.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

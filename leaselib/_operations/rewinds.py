@@ -8,8 +8,6 @@ This is the hold of a restore (`_jobs.missing.doubt`), for fewer jobs, because t
   The recurring slots up to then are in doubt too, but their jobs go on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import batched, chain
 

@@ -4,8 +4,6 @@ Text such as `2h` is ambiguous. For a one-off, it is a time, and for a recurring
 job into the other, the operator must be explicit, with `every`, `at`, `in` or a cron expression.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import datetime, tzinfo

@@ -1,7 +1,5 @@
 """Keep `-X lazy_imports=all` from deferring the imports that must run at once."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 `_system.process.fork` makes each fork take this lock, from the time that the first store or scheduler is created.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 

@@ -1,7 +1,5 @@
 """Format times, durations and untrusted text for terminals, web pages and log messages."""
 
-from __future__ import annotations
-
 import unicodedata
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """Names that a package imports on first use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from importlib import import_module
 

@@ -5,8 +5,6 @@ failures. An otherwise unused logger detects this, and leaselib then enables its
 handlers and the application's logger class are never changed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import MutableMapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ exception's class is a frozen dataclass. And it lets an error in the clean-up pr
 has returned, or hide the cause of a failure and cost a one-off the later try that `ctx.retry_later()` has asked for.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress

@@ -5,8 +5,6 @@ General-purpose date parsers guess when text is ambiguous. This one refuses it a
 In this module, a *clock* is a time of day, and `typed` is text that has been normalized.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError

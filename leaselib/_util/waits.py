@@ -7,8 +7,6 @@ heartbeats, and another instance would repeat its run.
 So `Condition` and `Event` record when each wait should end, and a `Waker` ends the waits that are overdue.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import sys

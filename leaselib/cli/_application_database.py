@@ -1,7 +1,5 @@
 """The finding of `check` on whether jobs commit together with the application's rows."""
 
-from __future__ import annotations
-
 from leaselib._operations.storage import BoundStore
 from leaselib._system.hosts import flask_sessions
 from leaselib._system.hosts.commit_callbacks import Database

@@ -1,7 +1,5 @@
 """Read the selection, show the progress and print the result of a command that acts on many jobs."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator
 from contextlib import contextmanager

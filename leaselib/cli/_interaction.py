@@ -1,7 +1,5 @@
 """Questions and progress reports. Both go to standard error, so that they never mix with a command's result."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

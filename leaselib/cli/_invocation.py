@@ -1,7 +1,5 @@
 """Find out how the user has called the CLI, so that suggested commands can call it in the same way."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

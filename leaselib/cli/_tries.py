@@ -1,7 +1,5 @@
 """The modes `rerun --tries` and `cancel --tries`, which act on the one-offs that wait for a later try."""
 
-from __future__ import annotations
-
 import argparse
 
 from leaselib._monitoring.listing import JobListing

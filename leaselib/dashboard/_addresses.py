@@ -1,7 +1,5 @@
 """The parts of lists that a viewer can ask for, and their URLs."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 from urllib.parse import urlencode
 

@@ -1,7 +1,5 @@
 """Serve the files in `static/`. Their URLs contain a content hash, so browsers may cache them indefinitely."""
 
-from __future__ import annotations
-
 import hashlib
 from http import HTTPStatus
 from importlib import resources

@@ -13,8 +13,6 @@ The caches need no locks, because their content is replaced rather than modified
 query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

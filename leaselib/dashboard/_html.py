@@ -4,8 +4,6 @@ Every value that is not an `Html` instance is treated as untrusted text. Its mar
 characters are made visible, so that they cannot hide text or change the writing direction.
 """
 
-from __future__ import annotations
-
 import html
 
 from leaselib._util.formatting import escape

@@ -1,7 +1,5 @@
 """Minimal WSGI request and response types."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

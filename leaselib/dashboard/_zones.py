@@ -4,8 +4,6 @@ The server renders UTC, and `static/timezone.js` can convert a page to the viewe
 zone's name into a hidden field of each form that takes a time. The server's own zone never applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime, tzinfo
 

@@ -3,8 +3,6 @@
 In this module, `label` is a value of the label `job_name`: the name of a job in code, or of a stored job's handler.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable

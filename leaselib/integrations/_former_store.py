@@ -1,7 +1,5 @@
 """Find the stored jobs that stayed in a site's SQLite database when its settings began to name another store."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ Jobs are labelled `job_name`, because Prometheus uses the `job` label for the sc
 label holds the name of their handler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from prometheus_client import REGISTRY, CollectorRegistry, Metric

@@ -6,8 +6,6 @@ Importing this module also removes the local variables of leaselib's own frames 
 hold a job's arguments. The frames of your code keep theirs.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import sentry_sdk

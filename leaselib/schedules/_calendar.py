@@ -4,8 +4,6 @@ The fields are first written as text, `hour=9 weekday=wed`. That text identifies
 A *column* is the text of one field, such as `mon-wed,fri`, and its *items* are the parts between the commas.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 The text is built from the parsed values rather than from the expression, so it says what will actually happen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import product
 

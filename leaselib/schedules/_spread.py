@@ -4,8 +4,6 @@ The result is an ordinary interval with a `start`. Neither the store nor another
 Never change the formula: that would move every spread job, and two releases would disagree about its slots.
 """
 
-from __future__ import annotations
-
 import hashlib
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Parse a schedule as an operator types it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import timedelta
 

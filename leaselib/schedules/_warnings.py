@@ -1,7 +1,5 @@
 """Recognize valid schedules that were probably meant differently."""
 
-from __future__ import annotations
-
 import calendar
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 An application passes its own connection, as in `put_job(connection=...)`, to make a write part of its transaction.
 """
 
-from __future__ import annotations
-
 import inspect
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Bind a store to one call, and pass its requests to the private methods that each kind of store implements."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """A deadline for calls that cannot be interrupted, such as name resolution or a user's credential provider."""
 
-from __future__ import annotations
-
 # Import this codec now, because name resolution would otherwise import it in a background thread. A child that is
 # forked during that import would inherit the import's lock, and hang when it needs the codec.
 import encodings.idna  # noqa: F401

@@ -1,7 +1,5 @@
 """The results of `Store.diagnose`, and of the checks that a running instance makes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal, NamedTuple

@@ -8,8 +8,6 @@ next user reads that reply first. If a hint fails, the process sends none for a 
 refuses or ignores hints does not slow down the application's calls.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import suppress
 from enum import Enum, auto

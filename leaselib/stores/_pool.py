@@ -9,8 +9,6 @@ The pool has no mutex. A signal handler could interrupt the thread that holds it
 patching could block every greenlet. Instead, the pool relies on atomic operations, such as `list.pop`.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The part of `Store.reindex` that does not depend on the backend."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Look up a server's addresses within a deadline, and decide in which order to try them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from leaselib.stores._bounded_call import BoundedCall

@@ -1,7 +1,5 @@
 """The socket options that keep connections to a store correct on an unreliable network."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -4,8 +4,6 @@
 `leaselib.testing.fixtures` provides a fixture for it.
 """
 
-from __future__ import annotations
-
 from leaselib.testing._fake_context import FakeContext
 from leaselib.testing._instance import Killed
 from leaselib.testing._simulation import Simulation

@@ -1,7 +1,5 @@
 """Virtual time."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 DEFAULT_START = datetime(2026, 1, 1, tzinfo=UTC)

@@ -1,7 +1,5 @@
 """The base of the executors that run on virtual time in the test's thread."""
 
-from __future__ import annotations
-
 import math
 from abc import abstractmethod
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Handlers share the test's thread, so that its database connection and transactio
 started last must therefore return first. A late wakeup rarely matters to a test, so it is usually only a warning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from leaselib._engine.core import ActiveAttempt

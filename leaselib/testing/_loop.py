@@ -1,7 +1,5 @@
 """An event loop on virtual time."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Which jobs and handlers a simulation runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 

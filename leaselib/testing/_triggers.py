@@ -1,7 +1,5 @@
 """Actions that a test schedules for specific points inside a handler."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Literal

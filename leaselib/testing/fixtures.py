@@ -3,8 +3,6 @@
 They have no entry point, because pytest would then import leaselib even in projects that do not use them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 

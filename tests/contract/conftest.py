@@ -1,7 +1,5 @@
 """Fixtures for the contract suite."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.contract.store_driver import StoreDriver

@@ -1,7 +1,5 @@
 """Shared values and requests for the tests of pauses, overrides, cancellation, results and entries."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

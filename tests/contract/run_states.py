@@ -1,7 +1,5 @@
 """The states of a run, as seen by the holder of one token."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Shorthand for driving a store through the lease protocol in tests."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from contextlib import contextmanager

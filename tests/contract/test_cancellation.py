@@ -1,7 +1,5 @@
 """A cancel request reaches the run's runner, or ends a run that has none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

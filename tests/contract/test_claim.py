@@ -1,7 +1,5 @@
 """Claims for new runs, resent claims, and claims for runs that are live or have ended."""
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Store operations are atomic under concurrent threads and clients."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The entry table lists its entries by kind, and evicts the oldest ones."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from leaselib._leases.requests import (

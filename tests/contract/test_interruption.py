@@ -1,7 +1,5 @@
 """When a claim marks dead runs as interrupted."""
 
-from __future__ import annotations
-
 from tests.contract.store_driver import JOB, StoreDriver
 
 

@@ -1,7 +1,5 @@
 """Runs of one job do not overlap or start out of order, unless the job allows it."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """Which claims a pause refuses, and how long the store keeps the pause."""
 
-from __future__ import annotations
-
 import pytest
 
 from leaselib._util.clock import to_ms

@@ -1,7 +1,5 @@
 """Which claims a schedule override refuses, and how updates of overrides and pauses merge."""
 
-from __future__ import annotations
-
 from leaselib._util.clock import to_ms
 from tests.contract.operator_requests import ACTOR, REASON, operator_metadata, update_metadata
 from tests.contract.store_driver import StoreDriver

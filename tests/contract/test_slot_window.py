@@ -1,7 +1,5 @@
 """Slots that cannot start because they were deleted, are too late or are not due yet."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 import pytest

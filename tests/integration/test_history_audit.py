@@ -1,7 +1,5 @@
 """The audit records every decision of a real store, and the checkers report direct changes to its data."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import hashlib

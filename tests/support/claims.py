@@ -1,7 +1,5 @@
 """Claim helpers and assertions for tests against real servers."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Callable

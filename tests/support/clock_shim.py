@@ -7,8 +7,6 @@ The library also adds the seconds in `LEASELIB_TEST_DATE_SHIFT` to a running clo
 whole command, so a test and its servers start from the same date.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import shutil

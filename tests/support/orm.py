@@ -1,7 +1,5 @@
 """The common styles of opening a SQLAlchemy or Django transaction."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Servers come from PATH, Debian's versioned folders or conda-forge. Tests that on
 `LEASELIB_TEST_POSTGRES_URL` or the official Docker image. A test is skipped if its server is unavailable.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """A TCP proxy that injects network faults. Tests may change its settings while data is flowing."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import socket

@@ -1,7 +1,5 @@
 """Provide Redis stores with a controllable clock to the contract and model tests."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import tempfile

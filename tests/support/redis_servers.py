@@ -4,8 +4,6 @@ Servers come from PATH or conda-forge. Tests that only read and write data can a
 the official Docker image. A test is skipped if its server is unavailable.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

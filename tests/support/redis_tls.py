@@ -1,7 +1,5 @@
 """Certificates and TLS endpoints for the Redis tests."""
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -6,8 +6,6 @@ Tests move a store's time through `StoreClock`, never by sleeping. On a real ser
 compare with the `now` of a response, or with readings taken before and after the call.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager

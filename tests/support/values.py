@@ -1,7 +1,5 @@
 """Helpers for immutable values."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

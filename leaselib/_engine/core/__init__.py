@@ -51,8 +51,6 @@ Times are in milliseconds. `now_ms`, `sent_ms` and the times at which timers fir
 instance's lock.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.claims.manual import RunNowClaim
 from leaselib._engine.core.coordinator import Coordinator
 from leaselib._engine.core.io.outbox import Batch, Channel

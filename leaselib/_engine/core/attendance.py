@@ -10,8 +10,6 @@ Suppose that instance A has had a handler since 08:00, and that B replaces A at 
 as attended since 08:00, so it does not treat a slot of 09:00 as missed during downtime.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from leaselib._engine.core.state.capacity import CODE_SOURCE

@@ -4,8 +4,6 @@ Data loss shows in the store's *epoch*, an ID of its data that changes when the 
 is a request that is sent to learn the store's time and epoch, and whether the store is available.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from leaselib._engine.core.io.outbox import PendingRequest

@@ -5,8 +5,6 @@ a *probe* that tests the store. Once a batch gets through, the channel is *recov
 again when a claim has got through too, or when it has no claim to wait for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -30,8 +30,6 @@ Only claims that could be sent now are kept here. All others wait on a timer, wh
 Add no exception to these rules: threads are limited, so favoring one kind of job delays another.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import Counter, OrderedDict, deque

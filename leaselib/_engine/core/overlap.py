@@ -8,8 +8,6 @@ This doubles the round trips, so it pays only if a round trip costs less than th
 backlog, a probe therefore measures one from time to time.
 """
 
-from __future__ import annotations
-
 import sys
 
 from leaselib._engine.core.io.outbox import Batch

@@ -30,8 +30,6 @@ as missed, and plans 13:00. Had the run of 09:00 died at 09:30, neither instance
 All times are on the store's clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Each shard has its own queue of requests. A poll belongs to no shard, so it uses
 shard that is working. That can change between rounds, which is why `_engine.core` looks it up each time.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.io.recurring import RecurringRequest
 from leaselib._engine.core.shared_state import CoreState, InstanceState
 from leaselib.errors import StoreError

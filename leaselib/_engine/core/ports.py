@@ -1,7 +1,5 @@
 """The interface through which the core's decisions take effect."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from leaselib._engine.core.state.attempt import ActiveAttempt

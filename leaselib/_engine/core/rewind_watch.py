@@ -4,8 +4,6 @@ The requests for the marks join batches that are sent anyway, so they cost no ro
 loads no job until the runtime has put the affected work in doubt, with `_operations.rewinds`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 

@@ -9,8 +9,6 @@ instance is running. Another finds the stored jobs that are due soon. Such a job
 like a job in code, and is unloaded once it has nothing to claim soon.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The core's intervals and timeouts that do not come from job options."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from leaselib._leases.formats.presence import PRESENCE_INTERVAL_MS

@@ -21,8 +21,6 @@ The first four kinds hold the engine lock except while they wait or call the sto
 the core wakes the threads that now have work sooner.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ Production, `Simulation` and `FakeContext` share this code. Their subclasses of 
 how changes reach the store.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """Give a registered function the methods `enqueue` and `using`. They are attributes, so it stays the same function."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress

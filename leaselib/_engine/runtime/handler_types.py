@@ -1,7 +1,5 @@
 """How type checkers see a function that `@scheduler.handler` has given `enqueue` and `using`. Only they import this."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, Unpack, overload

@@ -5,8 +5,6 @@ deadline is due, while the others stand by. Before it sends a batch, it wakes an
 are thus still enforced, and other shards still served, while a request hangs.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """The thread in which a dedicated worker receives hints, so that it starts a web request's jobs without its poll."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import closing, suppress
 

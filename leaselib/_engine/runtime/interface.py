@@ -1,7 +1,5 @@
 """The interfaces between `Scheduler` and whatever runs its jobs: threads in production, a simulation in tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol

@@ -4,8 +4,6 @@ Commands, integrations, simulations and the hooks for forks and exit reach it as
 other private member of a scheduler, which a test checks. None of this is public API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from datetime import tzinfo

@@ -12,8 +12,6 @@ The engine and the core are imported by the first `start`, so a process that onl
 them. The import runs in the caller's thread, because a fork during an import in the background would block the child.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

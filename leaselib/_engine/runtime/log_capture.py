@@ -4,8 +4,6 @@ A logging handler is attached to the root logger only while such a run is active
 handlers see, after the loggers' levels and filters have been applied.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import deque

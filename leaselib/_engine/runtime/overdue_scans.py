@@ -5,8 +5,6 @@
 The scans run in `Patience` blocks, in which a request does not time out as long as a slow store keeps answering.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Finds the job or handler whose `ping` option applies to an event. `notifications.pings` sends the ping."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from leaselib._engine.core import CodeJob, InstanceState, LoadedJob

@@ -6,8 +6,6 @@ over. This module only marks the attempt as wanting another try. The core stores
 For a handler with `retry_on`, the executor puts one such block around the whole call.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress

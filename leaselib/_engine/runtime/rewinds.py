@@ -1,7 +1,5 @@
 """The thread that holds work and sends the alert after the store has gone back in time. See `core.rewind_watch`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

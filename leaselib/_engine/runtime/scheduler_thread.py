@@ -8,8 +8,6 @@ In a backlog, the scheduler thread handles one batch and builds another while a 
 `_engine.core.overlap`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

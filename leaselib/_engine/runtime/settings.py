@@ -1,7 +1,5 @@
 """Internal timeouts of the threaded runtime. Tests replace them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from leaselib._engine.core import Timing

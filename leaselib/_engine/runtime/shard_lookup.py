@@ -1,7 +1,5 @@
 """The thread that finds the shard of each new job. Only sharded stores need it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from leaselib._engine.core import CodeJob, StoreHealth

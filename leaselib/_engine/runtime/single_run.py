@@ -5,8 +5,6 @@ operator actions, its overdue scans and its presence reports. With such reports,
 The reports would also list no jobs, which could look as if a deploy had dropped them from the code.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core import ActiveAttempt, AttemptState, Coordinator, LoadedJob, RunNowClaim, Timing, build_job
 from leaselib._engine.runtime.engine import Engine
 from leaselib._engine.runtime.interface import Application

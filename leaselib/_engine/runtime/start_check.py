@@ -4,8 +4,6 @@ For example, a Redis server may be configured to evict the keys of jobs when its
 append-only file.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.runtime.thread_group import Alarm, ThreadGroup
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
 from leaselib._util import clock

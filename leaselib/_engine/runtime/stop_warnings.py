@@ -1,7 +1,5 @@
 """Explain what will happen to the runs that a shutdown leaves unfinished."""
 
-from __future__ import annotations
-
 from leaselib._engine.core import ActiveAttempt
 from leaselib._util import clock
 

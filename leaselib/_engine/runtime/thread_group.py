@@ -1,7 +1,5 @@
 """What the threads of one engine share: a lock, timed waits and the handling of internal errors."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Collection

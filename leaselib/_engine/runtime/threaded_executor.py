@@ -5,8 +5,6 @@ depend on threads: how the handler waits and is woken, and how it changes its at
 threads share. A *command* is a subprocess that the handler has started with `ctx.run` or `ctx.call`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -12,8 +12,6 @@ waking a thread, the caller can suspend that with `one_thread`, and must then li
 `ThreadPoolExecutor` is unsuitable because it joins its threads before exit hooks can hand their runs over.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs claimed attempts on the thread pool and reports their outcomes to the core."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import sys

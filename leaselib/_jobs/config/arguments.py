@@ -1,7 +1,5 @@
 """Validation of a stored job's arguments."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping

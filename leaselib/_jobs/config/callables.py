@@ -1,7 +1,5 @@
 """Name, compare and check the functions that users register."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from functools import partial

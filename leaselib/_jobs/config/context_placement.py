@@ -1,7 +1,5 @@
 """Decide which parameter of a handler receives the run context. These functions neither call the handler nor log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from inspect import Parameter, Signature

@@ -1,7 +1,5 @@
 """Explain the mistake of passing a handler's arguments to `enqueue` by position, as other task queues allow."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any, cast

@@ -7,8 +7,6 @@ says which enum the value belongs to, so no class name is ever read from the sto
 Annotations are evaluated as late as possible, because an enum may be defined below its handler.
 """
 
-from __future__ import annotations
-
 import builtins
 import inspect
 import re

@@ -6,8 +6,6 @@ stored jobs is an `UnboundHandler`, which returns a `Handler` for each job's kwa
 A *placement* says where the run's context goes among the arguments of a call, if the function takes it at all.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field

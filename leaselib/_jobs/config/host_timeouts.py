@@ -1,7 +1,5 @@
 """The default of `stop_timeout` under servers and debug reloaders that cannot wait for the usual time."""
 
-from __future__ import annotations
-
 from leaselib._jobs.config.options import DEFAULT_STOP_TIMEOUT_S
 from leaselib._system.hosts.reloaders import is_reloader_child
 from leaselib._system.hosts.servers import is_mod_wsgi

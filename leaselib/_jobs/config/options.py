@@ -35,8 +35,6 @@ Finally, add a row to `docs/configuration.md`, and run `python -m tests.docs.ref
 run that file with `--release -k NAME`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack

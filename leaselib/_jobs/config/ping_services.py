@@ -4,8 +4,6 @@ A *check* is one monitor at such a service. Its URL yields a template for each e
 Sentry and Uptime Kuma can be self-hosted, so they are recognized by their path rather than their host.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import unicodedata

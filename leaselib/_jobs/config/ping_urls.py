@@ -4,8 +4,6 @@ The URLs belong to a *check*, which is one monitor at a service such as healthch
 They may contain secrets, so error messages and reprs never show them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Read a handler's `rate`, such as `14/s`."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Validate the arguments of `ctx.retry_later()`, which `Scheduler.handler` takes too, and `discard_on`."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Build the retry loop of `ctx.retrying()`, and validate its arguments, because tenacity does not check them."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Generator, Mapping
 from contextlib import suppress

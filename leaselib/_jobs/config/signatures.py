@@ -6,8 +6,6 @@ function, whose annotations are text already. Other callables, such as a class o
 be copied, so their lazy imports still run.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -5,8 +5,6 @@ definition with the function and the handler's options. `_jobs.definitions.effec
 precedence.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

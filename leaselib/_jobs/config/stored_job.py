@@ -1,7 +1,5 @@
 """The public value that describes a stored job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

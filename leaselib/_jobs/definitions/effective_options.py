@@ -15,8 +15,6 @@ in code has them in its registration. Stored definitions have durations in secon
 durations in milliseconds, under keys ending in `_ms`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 

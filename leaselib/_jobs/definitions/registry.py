@@ -11,8 +11,6 @@ under its *registrant*, which identifies the instances that have this definition
 A stored job has a `StoredDefinition` instead.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

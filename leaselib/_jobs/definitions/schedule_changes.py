@@ -4,8 +4,6 @@ A new schedule applies from the moment of the change, as in cron. Moving a daily
 therefore drops that day's report. No slot is listed as lost, because none was ever due. These functions only warn.
 """
 
-from __future__ import annotations
-
 from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Literal, NamedTuple
 

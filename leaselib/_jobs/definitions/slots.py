@@ -1,7 +1,5 @@
 """The schedule in a job's record, and checked access to its slots."""
 
-from __future__ import annotations
-
 import operator
 from datetime import datetime
 from functools import lru_cache

@@ -4,8 +4,6 @@ An instance that writes to the store also raises a counter in the entry table, i
 or a replica that was behind has lower marks than an instance has seen, or lacks some.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ A *registration* is the stored definition of a job in code, and its *registrant*
 usually a *group*: all instances that started with identical jobs in code. It can also be the key of a single instance.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple

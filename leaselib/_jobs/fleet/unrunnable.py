@@ -4,8 +4,6 @@ An instance that can run the job removes the note. But the note has no time, and
 write it again after a new one has started the job. So once a job has run, the note counts only while work is waiting.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.one_offs import run_requests
 from leaselib._leases.records import JobState
 from leaselib._leases.rules import MIN_TIME_MS

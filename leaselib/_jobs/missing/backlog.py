@@ -10,8 +10,6 @@ end (see `planner.held_until_ms`), and are given up if it takes longer. If each 
 The slot :25 is an ordinary overlap.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions.slots import latest_slot_ms, next_slot_ms
 from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.rules import first_start_ms

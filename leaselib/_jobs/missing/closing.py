@@ -8,8 +8,6 @@ a failure. So if 08:00 had failed too, it would stay in `failures` and need a re
 cleared, just as if 09:00 had succeeded at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -13,8 +13,6 @@ This module recognizes such a job by the run request for that call, so until a r
 contrast, the success of a one-off or of a job with `covers_missed` covers other slots without any repair.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions import registry
 from leaselib._jobs.definitions.slots import read_schedule, schedule_of
 from leaselib._jobs.missing import ranges

@@ -14,8 +14,6 @@ claim moves the job's due time on. So a delay has three steps:
    instance does it after a pause that has run out, and for whatever the resume could not decide.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions.effective_options import RecordedOptions, read_options
 from leaselib._jobs.definitions.slots import is_waiting_one_off, latest_slot_ms, next_slot_ms, schedule_of
 from leaselib._jobs.missing import settling

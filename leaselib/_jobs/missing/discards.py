@@ -6,8 +6,6 @@ stored together with the outcome, so every review applies it, even if the instan
 A discard dismisses the run's own slot. For a one-off, that includes the earlier tries. Other slots stay missing.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.missing import ranges
 from leaselib._jobs.missing.kinds import is_one_off
 from leaselib._jobs.missing.known_runs import KnownRuns

@@ -15,8 +15,6 @@ So is a slot that came due while a rerun or an extra run was dead, if the takeov
 These functions treat a run's latest attempt as endless. The caller must check that it was still running at the slot.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import NamedTuple
 

@@ -11,8 +11,6 @@ with the due time 06:00. To *release* that work is to list the slots as missing,
 *drop* it is to forget the slots, and to delete the job. Only a withdrawal or a new schedule also ends a hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, cast
 

@@ -10,8 +10,6 @@ A slot can be both open and in a range, so a dismissal must remove it from both 
 supplies the failed runs and the open slots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Literal
 

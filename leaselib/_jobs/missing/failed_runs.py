@@ -4,8 +4,6 @@ A failure can stay in the record after its work has been done, as when a job wit
 A missed one-off has no run, but counts as a failure too. See `missed_last_slot_ms`.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions import registry
 from leaselib._jobs.definitions.slots import is_waiting_one_off, is_waiting_one_off_in_code, schedule_of
 from leaselib._jobs.missing import discards

@@ -12,8 +12,6 @@ code has its kind in its record. For a stored job, the instances' presence repor
 | one-off | the job, even if its handler has stored it again for a later time | reruns its last run |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """The part of a job's history that a review has read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from leaselib._leases.records import RunRecord

@@ -9,8 +9,6 @@ Normally, a slot that a run of the same job blocks is skipped on purpose. For a 
 The store records the last refused slot as an overlap in both cases, and an instance corrects that afterwards.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.missing import displaced
 from leaselib._jobs.missing.backlog import backlog_times
 from leaselib._leases.job_facts import JobFacts

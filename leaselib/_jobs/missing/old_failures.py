@@ -11,8 +11,6 @@ code need no copies, because they are few enough to be read.
 Slots are moved or copied only for a recurring job whose slots each need their own call.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions.slots import has_slot, schedule_of
 from leaselib._jobs.missing import ranges
 from leaselib._jobs.missing.review import Review

@@ -7,8 +7,6 @@ is known only to the instances that have it in their code.
 A slot leaves the list when its rerun succeeds, when it is dismissed, or with a warning when the list is full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -11,8 +11,6 @@
   Each try has its own slot, but all of them do the same work. A rerun is not a try.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The record lags behind between the end of a run and the update that records its 
 An instance stores it, and code that shows, reruns or exports the job applies it to its own copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

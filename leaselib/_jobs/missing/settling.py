@@ -20,8 +20,6 @@ The functions here only compute the update. The reasons `missed`, `late` and `bu
 makes it skipped. `metadata.LOST_REASONS` explains those three.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

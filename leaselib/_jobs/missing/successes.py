@@ -11,8 +11,6 @@ unless a caller is waiting for it.
 An instance passes its job's schedule as `custom_schedule`, because a custom one cannot be rebuilt from the record.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.missing import closing, ranges
 from leaselib._jobs.missing.covering import cover, cover_all_before, done_until_ms, serves_single_call
 from leaselib._jobs.missing.kinds import WorkKind, has_covers_missed

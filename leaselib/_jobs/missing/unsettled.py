@@ -18,8 +18,6 @@ If they disagreed, an operator's pause could list a slot as lost although an ins
 round. With a wrong due time they may differ, and the instance's answer is the better one.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions import registry
 from leaselib._jobs.definitions.slots import has_slot, latest_slot_ms, next_slot_ms, schedule_text_of
 from leaselib._jobs.pauses.effects import delayed_from_ms

@@ -17,8 +17,6 @@ To make the answer a field of every `JobView`, ask it in `read_missing_work` in 
 field to `MissingSummary` there, and to `JobView` as `_leases.views` describes. Metrics do not read these fields.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Iterator
 from itertools import groupby

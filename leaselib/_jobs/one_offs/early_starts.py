@@ -7,8 +7,6 @@ under the key `early`, and a put for Friday counts as a put for Monday.
 The exception is a put by the job's own handler. A job that puts itself for "the next Friday" must continue.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions.registry import StoredDefinition
 from leaselib._jobs.definitions.slots import read_schedule, schedule_of
 from leaselib._jobs.one_offs.withdrawals import CallingRun

@@ -15,8 +15,6 @@ as enqueued ones, for example to free a full store. There are therefore two test
   release 1.1 or older stored the job.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 

@@ -19,8 +19,6 @@ holds its run. Three rules make that safe:
 requests.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

@@ -22,8 +22,6 @@ but not while a request is waiting (see `has_waiting_request`). So the caller ad
 starting a new run as well, the caller writes the dead run's slot into it, which makes it count as started.
 """
 
-from __future__ import annotations
-
 from leaselib._leases.metadata import (
     QUEUED_DEADLINE_MS,
     REPETITION_ID_PREFIX,

@@ -16,8 +16,6 @@ A handler that deletes or moves its own job marks nothing, because its run still
 its own run is marked as `self_withdrawn` too, and may still put its job.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 from leaselib._jobs.definitions.slots import is_waiting_one_off, schedule_of_run

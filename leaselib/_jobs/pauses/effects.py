@@ -7,8 +7,6 @@ A pause of all jobs *delays* slots instead, as a downtime does. So does any paus
 the last slot of a stored job due, and `_jobs.missing.delays` does that for all other delayed slots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from leaselib._jobs.definitions.slots import latest_slot_ms

@@ -14,8 +14,6 @@ There are five kinds of `HANDLER_PAUSES` entry:
 Release 2.0.0 ignores the mark and the last restore as malformed.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple, get_args

@@ -9,8 +9,6 @@ During a bulk pause, a new own pause changes only `bulk_pause`. So a plan that k
 that key too.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.pauses.effects import delayed_from_ms
 from leaselib._leases.job_facts import JobFacts
 from leaselib._leases.metadata import RESTORE_ACTOR, MetadataChanges, Pause

@@ -1,7 +1,5 @@
 """Turn exceptions from application code into text, however unusual their classes are."""
 
-from __future__ import annotations
-
 import traceback
 from collections import deque
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """How warnings, events and screens name skipped slots and missing work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from leaselib._leases.metadata import FAILED, MAX_MISSING_RANGES, MissingRange, format_skip_count

@@ -3,8 +3,6 @@
 The Prometheus rules cannot import these texts, so `tests/docs/test_remedies.py` checks their copies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from leaselib._jobs.fleet.marks import Rewind

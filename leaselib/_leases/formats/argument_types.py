@@ -7,8 +7,6 @@ The values carry no tags, so no plain value can be mistaken for a typed one. The
 format. A datetime's text is plain ISO 8601, so the name of its zone is in the table, as in "datetime Europe/Paris".
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

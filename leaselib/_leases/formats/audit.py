@@ -1,7 +1,5 @@
 """The audit log of operator actions. Instances poll it to learn which jobs they must reload."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from datetime import datetime

@@ -8,8 +8,6 @@ Release 2.1.0 would read a typed result as text, and its export would drop a lar
 such a result under the key `value`, beside a `result_error`. That release sees only the error.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Sequence

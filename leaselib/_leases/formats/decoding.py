@@ -1,7 +1,5 @@
 """Check values that were read from a store, which any program may have written."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator
 

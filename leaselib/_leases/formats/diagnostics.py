@@ -1,7 +1,5 @@
 """The traceback and the log records that are stored with an ended run, and their size limits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime

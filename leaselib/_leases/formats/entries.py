@@ -3,8 +3,6 @@
 An *entry* is a string under a kind and a name. A store decides claims without the table.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final, NamedTuple
 

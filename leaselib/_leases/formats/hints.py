@@ -4,8 +4,6 @@ A worker then does what the web process does for itself: it ends the slot's defa
 a hint can do. The job comes from the store and passes every check, so no text starts a job that is not due.
 """
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What the store has about a handler's `concurrency` and `rate`. `_engine.core.limits` enforces them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, NamedTuple

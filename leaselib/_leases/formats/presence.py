@@ -13,8 +13,6 @@ To show a new fact about each instance, follow `busy_workers` through these file
 5. Run `python -m tests.docs.reference` to update the API reference.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

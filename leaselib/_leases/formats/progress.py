@@ -1,7 +1,5 @@
 """The report of `ctx.progress()`. It is an entry while the run lasts, and then a part of its payload."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ Nobody samples the backlog, which is the number of due jobs that have not starte
 jobs became due and when they started. So it also describes a time at which no instance was running.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Mapping

@@ -15,8 +15,6 @@ and `apply_claim` writes it. This module is the second step.
   does not block the job.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, get_args
 
 from leaselib._leases.enums import Outcome, SkipReason, StartedOutcome

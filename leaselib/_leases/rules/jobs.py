@@ -12,8 +12,6 @@ The ranges are stored as one flat, sorted list of their inclusive bounds. For ex
 for the slots from 100 to 300 and from 9000 to 9200. The gap between them has no deleted run, and the watermark is 9200.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from leaselib._leases.enums import Outcome

@@ -1,7 +1,5 @@
 """The constants of the lease rules. The Lua and SQL implementations must use the same values."""
 
-from __future__ import annotations
-
 LATE_TOLERANCE_MS = 10_000
 """How far a claim may exceed its allowed lateness, to cover its time in transit (rule 6)."""
 

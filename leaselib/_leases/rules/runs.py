@@ -8,8 +8,6 @@ from a lease's expiry until the same attempt renews or releases it. For example,
 while its runner is frozen. If the store accepts that runner's next heartbeat at 09:02, the lapse is those two minutes.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from leaselib._leases.enums import FinishStatus, Status

@@ -7,8 +7,6 @@ A job was part of the *backlog* from its due time until its start. The tallies d
 the handler's index of due jobs has the rest. A job that was deleted before its start is in neither.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Derived states and labels that the CLI and the dashboard share."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from datetime import datetime

@@ -6,8 +6,6 @@ but spares some, such as the last success and the failures that the record names
 run must not be mistaken for gaps.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from datetime import datetime

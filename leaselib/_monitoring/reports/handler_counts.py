@@ -5,8 +5,6 @@ jobs that are running or have failed, and it lacks the jobs that are paused with
 Other indexes lead to those *exceptional* jobs, so read them, and correct the store's counts by their phases.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from datetime import datetime

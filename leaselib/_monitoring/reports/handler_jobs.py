@@ -7,8 +7,6 @@ read a job to learn its handler.
 searches for a term such as `user=42`. It has to read each job's arguments, and stops after `MAX_SCAN_MS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import batched, islice
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Summarize stored jobs by handler, at a cost that does not depend on their number."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Read one job's history, as `leaselib runs` and the dashboard show it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The texts in which the CLI and the dashboard show a repair's plan and its result."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Keep many jobs on a screen that refreshes, while reading only a few of them each time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 

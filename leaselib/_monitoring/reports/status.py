@@ -1,7 +1,5 @@
 """Choose what a screen shows as a job's state: its most urgent problem, or else its phase."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from leaselib._jobs.definitions.slots import read_schedule

@@ -1,7 +1,5 @@
 """Measure a store's clock offset and response time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
 from typing import NamedTuple

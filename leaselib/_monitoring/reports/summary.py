@@ -1,7 +1,5 @@
 """Arrange jobs for `status` and the dashboard's first page: a handler with many jobs is one row, and problems lead."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

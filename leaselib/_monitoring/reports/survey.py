@@ -13,8 +13,6 @@ The first survey reads all of these jobs. Later ones read those whose flags have
 `_RosterCache` for the roster's names, and a `RollingCache` for the view of each job.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from datetime import datetime

@@ -9,8 +9,6 @@ The module `survey` calls these functions, and has the caches. In a store that i
 3. `jobs_to_watch` chooses the jobs that the next survey reads again even if their flags have not changed.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Mapping
 from datetime import datetime

@@ -4,8 +4,6 @@ For each handler, the store has an index named `due`, which lists the handler's 
 of a pause if that is later. Jobs in code have no such index, so their records are read and sorted here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Summarize the one-offs that wait for a later try, for the screens of handlers and failures."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple

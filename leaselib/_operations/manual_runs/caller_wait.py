@@ -1,7 +1,5 @@
 """How long a caller waits for its run to start."""
 
-from __future__ import annotations
-
 from leaselib._util import clock
 
 POLL_INTERVAL_S = 0.1

@@ -1,7 +1,5 @@
 """Wait for an instance that is just starting, before concluding that none has a job."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from leaselib._operations.manual_runs.caller_wait import POLL_INTERVAL_S

@@ -1,7 +1,5 @@
 """Carry out a scheduler's calls that change stored jobs. Each writes now or leaves its change for the commit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, TypeGuard

@@ -1,7 +1,5 @@
 """A change of a stored job that waits for a commit, and the one update that a job's changes add up to."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Let a checkpoint wait for the commit, because it stands for rows and jobs that a rollback would discard."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

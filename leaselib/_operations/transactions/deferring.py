@@ -4,8 +4,6 @@ To *check* a change is to read the job and plan the change, but write nothing. S
 inside the transaction, and the call has a result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import batched
 from typing import Any

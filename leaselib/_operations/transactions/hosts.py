@@ -1,7 +1,5 @@
 """Choose the transaction that a call follows, and warn if a write does not wait for an open one."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any

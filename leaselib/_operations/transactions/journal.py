@@ -5,8 +5,6 @@ After a commit, adjacent calls are written together. A job that was changed seve
 of its last change.
 """
 
-from __future__ import annotations
-
 import threading
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

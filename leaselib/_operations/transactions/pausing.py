@@ -4,8 +4,6 @@ If the job has changes that wait, those stay unwritten. The action applies to th
 commit applies it again after those changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ A `TestCase` never commits, and its store is normally in another file. So a chan
 commit it, and a callback in Django's list remembers how to undo it. The rollback discards that callback.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 from typing import cast

@@ -5,8 +5,6 @@ the commit. Other calls wait if they can, because that lock would block the job'
 change the same jobs could deadlock.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Let the actions on many waiting tries follow the caller's transaction, as those on one job do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache, partial

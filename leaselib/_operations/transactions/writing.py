@@ -7,8 +7,6 @@ the order of the `enqueue` calls: ties are broken by name, and `_jobs.one_offs.g
 names.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy

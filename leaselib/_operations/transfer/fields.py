@@ -1,7 +1,5 @@
 """Read the fields of a JSON object, with errors that name the field. Messages omit values that may be secret."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection
 from datetime import datetime

@@ -8,8 +8,6 @@ the job's record: its due time, pause, missing work and so on.
 `items` explains the fields of an exported job, and `_leases.metadata.JobMetadata` explains the keys of a record.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions import registry
 from leaselib._jobs.missing import doubt, edits
 from leaselib._jobs.one_offs.run_requests import after_caller_left

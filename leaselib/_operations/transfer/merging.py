@@ -5,8 +5,6 @@ restore does not replace it. But only the backup of 02:30 has its pause and its 
 the slots from 03:00 to 05:00 have run.
 """
 
-from __future__ import annotations
-
 from leaselib._jobs.definitions.slots import read_schedule
 from leaselib._jobs.missing import doubt
 from leaselib._jobs.missing.kinds import is_one_off

@@ -1,7 +1,5 @@
 """Validate a whole export before anything is imported, in memory that does not grow with the file."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """List the work that a restore has left in doubt, and release or drop it. See `_jobs.missing.doubt`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 

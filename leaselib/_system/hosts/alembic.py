@@ -4,8 +4,6 @@ Alembic drops each table that has no model. Its `include_name` and `include_obje
 `env.py`, so this module registers a comparison function, the hook for extensions, which removes those operations.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import re

@@ -7,8 +7,6 @@ Python exits only when all non-daemon threads have ended, and `_system.process.s
   schedulers must stop earlier than usual if their handlers may use one.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from types import FrameType

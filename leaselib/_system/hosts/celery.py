@@ -1,7 +1,5 @@
 """Learn which pool a Celery worker uses. An option or a setting chooses it, after the application has been loaded."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from importlib import import_module

@@ -1,7 +1,5 @@
 """What Django and Flask-SQLAlchemy each provide of an open transaction, so that stored jobs can follow it."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager

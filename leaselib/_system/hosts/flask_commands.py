@@ -1,7 +1,5 @@
 """Recognize the `flask` command, and what it was asked to do. These functions assume that Flask is imported."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

@@ -7,8 +7,6 @@ Flask-SQLAlchemy finds its session by the `id()` of the application context. Wit
 context at the same address would inherit the session, with its uncommitted rows.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress

@@ -5,8 +5,6 @@ followed only if it has *changes*, or is inside `begin()`. Its callbacks then sh
 them, and any other end of the transaction discards them.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

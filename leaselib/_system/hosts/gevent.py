@@ -1,7 +1,5 @@
 """Recognize gevent, under which a thread is a greenlet."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from types import ModuleType

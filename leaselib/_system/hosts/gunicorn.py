@@ -4,8 +4,6 @@ This module changes a worker's hooks and its request limit. A forked worker has 
 changes affect neither the master nor other workers.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable, Iterator

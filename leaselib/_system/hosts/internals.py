@@ -1,7 +1,5 @@
 """Reach into another package without making the application depend on that package's undocumented names."""
 
-from __future__ import annotations
-
 from contextlib import ContextDecorator
 
 from leaselib._util.logs import get_logger

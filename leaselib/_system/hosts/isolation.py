@@ -3,8 +3,6 @@
 This is all that `_engine.runtime` knows about frameworks. It uses only the names in `__all__`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextvars import Context

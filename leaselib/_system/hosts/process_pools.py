@@ -4,8 +4,6 @@ Such a process may import the application, and so call `start()`. But its pool o
 run, so it should not normally run jobs. RQ calls the process that it creates for one task a *work horse*.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Recognize the debug reloaders, whose parent process only watches files."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys

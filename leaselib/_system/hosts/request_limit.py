@@ -1,7 +1,5 @@
 """Postpone the recycling of a server's worker, which would stop serving and then cut its jobs off."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from leaselib._util import clock

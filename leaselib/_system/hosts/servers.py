@@ -1,7 +1,5 @@
 """Recognize web servers in general. `gunicorn` and `uwsgi` know more about those two."""
 
-from __future__ import annotations
-
 import sys
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Read the size of Flask-SQLAlchemy's connection pools."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

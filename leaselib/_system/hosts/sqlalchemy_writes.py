@@ -5,8 +5,6 @@ waits for a commit that may never come. So SQLite and PostgreSQL are asked, and 
 text of their statements.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Inspect call stacks, innermost frame first, and loaded modules. Any thread may call these functions."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The code relies on uvicorn's internals. If they have changed, it skips the step, normally with a warning.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Recognize uWSGI's processes, and follow its forks, which may not run the interpreter's hooks."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Mapping

@@ -8,8 +8,6 @@ Some ends are never reported, such as that of Flask's `send_file()`. The thread'
 This module uses only documented signals.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

@@ -7,8 +7,6 @@ Avoid locks here. A lock could be held by another thread during a fork, or by th
 The only one that this package uses, `_util.fork_lock`, is taken before each fork and replaced in the child.
 """
 
-from __future__ import annotations
-
 from leaselib._system.hosts.alembic import protect_tables
 from leaselib._system.process import fork, registry, shutdown
 

@@ -6,8 +6,6 @@ run over if the handler raises after `stop()`. The executor therefore holds such
 a stop follows.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reset stores, schedulers and signal handlers in forked children, and end children that have no work left."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -4,8 +4,6 @@ A forked worker inherits the connections that handlers have opened, and the lock
 a database connection receive each other's rows.
 """
 
-from __future__ import annotations
-
 import os
 
 from leaselib._system.hosts.servers import fork_purpose

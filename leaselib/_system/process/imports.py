@@ -1,7 +1,5 @@
 """Keep handlers and forked children from waiting for an import that never ends."""
 
-from __future__ import annotations
-
 import sys
 import traceback
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Functions that run only once: in a process, or among its forked children."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable

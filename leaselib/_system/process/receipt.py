@@ -7,8 +7,6 @@ The master waits in a thread, which ends before each fork and starts again after
 any thread, and where warnings are errors, that warning would kill the master.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import threading

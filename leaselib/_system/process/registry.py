@@ -1,7 +1,5 @@
 """Weak references to this process's stores and schedulers, so that the fork, signal and exit hooks can find them."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Decide whether and when this process runs jobs, from what `hosts` recognizes. Any thread may call its functions."""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

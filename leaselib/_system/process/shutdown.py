@@ -11,8 +11,6 @@ Schedulers normally stop in step 3, so that jobs keep running while such a threa
 late for a handler that uses a pool. If a pool exists and no thread is serving, schedulers therefore stop before step 1.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import sys

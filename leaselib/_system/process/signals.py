@@ -9,8 +9,6 @@ Each way to run jobs treats signals differently:
 - `leaselib run --here` uses `interrupt_on_signals`, which raises KeyboardInterrupt in the job's handler.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

@@ -4,8 +4,6 @@ A process's *role* is whether it runs jobs, and after what delay. The module `ro
 `_engine.runtime.launcher` calls the functions here, in about the order in which they appear.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

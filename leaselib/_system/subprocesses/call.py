@@ -3,8 +3,6 @@
 Values are pickled, as in `multiprocessing`. They travel only between a process and its child, never through a store.
 """
 
-from __future__ import annotations
-
 import io
 import marshal
 import os

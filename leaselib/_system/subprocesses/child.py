@@ -1,7 +1,5 @@
 """The process that `ctx.call` starts. It reads a call from its standard input and writes the outcome to a pipe."""
 
-from __future__ import annotations
-
 import os
 import pickle  # noqa: TID251
 import sys

@@ -8,8 +8,6 @@ The main thread never reads or writes a pipe while the command runs, so a frozen
 runs without site-packages and without `leaselib/__init__.py`. Keep its imports few: every command waits for them.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Finds the Python interpreter for guards and for `ctx.call`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

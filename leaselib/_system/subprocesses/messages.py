@@ -5,8 +5,6 @@ Each renewal of the lease causes a new `Order` with a later deadline. If the ins
 An attempt that may outlive its lease, as with `on_store_loss="continue"`, sends no such deadline.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Mapping

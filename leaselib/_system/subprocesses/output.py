@@ -1,7 +1,5 @@
 """Log the output of a `ctx.run` or `ctx.call` process, and keep its end for error messages, both in limited memory."""
 
-from __future__ import annotations
-
 import codecs
 import locale
 import logging

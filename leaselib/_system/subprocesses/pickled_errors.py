@@ -4,8 +4,6 @@ By default pickle rebuilds an exception by calling its class with `args`. That f
 classes that have a constructor of their own.
 """
 
-from __future__ import annotations
-
 import functools
 import pickle  # noqa: TID251
 import traceback

@@ -5,8 +5,6 @@ session is called *detached*. It may be a daemon, or the actual work, as under `
 detached processes.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

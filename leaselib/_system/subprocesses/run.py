@@ -1,7 +1,5 @@
 """The implementation of `ctx.run`: the arguments and results of `subprocess.run`, on top of the supervisor."""
 
-from __future__ import annotations
-
 import io
 import logging
 import os

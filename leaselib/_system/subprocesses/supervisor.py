@@ -4,8 +4,6 @@ The *guard* is a helper process that runs the command, and kills it when the lea
 instance sends it *orders*, which say when to kill the command, and receives *reports*. See the package's docstring.
 """
 
-from __future__ import annotations
-
 import io
 import signal
 import subprocess

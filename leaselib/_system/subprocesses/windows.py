@@ -3,8 +3,6 @@
 This runs in the *guard*, the helper process that supervises the command. If the guard dies, Windows kills them too.
 """
 
-from __future__ import annotations
-
 import ctypes
 import msvcrt
 import os

@@ -8,8 +8,6 @@ With --json, the commentary goes to standard error and the measurements go to st
 Exit codes: 0 if all checks passed; 1 otherwise.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from contextlib import redirect_stdout

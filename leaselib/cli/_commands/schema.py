@@ -7,8 +7,6 @@ Then add ?create=0 to the application's URL.
 Exit codes: 0 on success; 2 if the URL is not a PostgreSQL URL.
 """
 
-from __future__ import annotations
-
 import argparse
 
 from leaselib.cli import _arguments

@@ -9,8 +9,6 @@ once, followed by one line per change. With --json, every poll prints the full s
 Exit codes: 0 after Ctrl-C or if the last poll succeeded; 1 if it could not read the store or a job's records.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Recognize crontab lines that are valid, but were probably meant differently or have no effect here."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

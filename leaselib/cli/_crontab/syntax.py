@@ -3,8 +3,6 @@
 Messages should quote only short fragments of a line, because a command or a variable's value may contain passwords.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

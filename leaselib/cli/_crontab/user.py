@@ -1,7 +1,5 @@
 """The user who runs a crontab, and the environment and directory that cron would give their commands."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The variables of a crontab, each of which applies to the jobs below its line."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 

@@ -3,8 +3,6 @@
 It logs lines of the form `RUNNER up`, `RUNNER start JOB SLOT ATTEMPT` and `RUNNER step NUMBER` to standard output.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Check the demo's observations against the guarantees of the lease rules."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -3,8 +3,6 @@
 The instances have two jobs. `tick` runs every second. `report` has one long run, whose runners receive the signals.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Format tables that fit the terminal, without third-party packages."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ Each instance publishes its owner in the names of its jobs' functions. Other dif
 cannot be told from a deploy, so the scheduler only warns about them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

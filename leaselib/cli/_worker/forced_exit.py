@@ -8,8 +8,6 @@
 Only leaselib's own commands force an exit. In any other program, ending the process is not the library's decision.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import sys

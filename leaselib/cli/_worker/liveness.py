@@ -1,7 +1,5 @@
 """Serve a scheduler's liveness probe over HTTP."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Fit the number of shell commands that `leaselib cron` runs at once to the process's limit on open files."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Start and cancel single runs."""
 
-from __future__ import annotations
-
 from leaselib._leases.views import Run
 from leaselib._operations.cancel_and_purge import CancelAndPurge
 from leaselib._operations.manual_runs.reruns import Reruns

@@ -10,8 +10,6 @@ A form for one slot has these fields:
 | `latest` | Otherwise, the slot of the job's latest run. The user has not seen any later rerun. |
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from leaselib._operations.reviews import SEARCHED_RUNS, read_review

@@ -1,7 +1,5 @@
 """What an action receives, and how it answers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ A chart has one bar for each step of a period. Failures hang below the baseline,
 The style sheet stretches the charts to the available width. Their labels are HTML, which keeps its size.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The bar above each list of a handler's jobs: the links to its other lists, and the search."""
 
-from __future__ import annotations
-
 from leaselib.dashboard._addresses import HANDLER_ROUTES, HandlerSelection
 from leaselib.dashboard._html import Html, element
 from leaselib.dashboard._views.components import filter_bar, filter_link

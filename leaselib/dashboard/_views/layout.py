@@ -1,7 +1,5 @@
 """The document that surrounds every page."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus

@@ -1,7 +1,5 @@
 """The page on which an operator checks a new schedule before saving it."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from leaselib._operations.rescheduling import SchedulePreview

@@ -1,7 +1,5 @@
 """The forms that apply to one slot of a job. `_actions/slots.py` explains their hidden fields."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from leaselib._leases.views import Run

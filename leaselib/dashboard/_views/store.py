@@ -1,7 +1,5 @@
 """The store's response time, clock and settings."""
 
-from __future__ import annotations
-
 from leaselib._monitoring.reports.display import FINDING_LABELS, worst_first
 from leaselib.dashboard._html import element, join
 from leaselib.dashboard._queries import StoreReport

@@ -1,7 +1,5 @@
 """The forms that start or delete the one-offs that wait for a later try."""
 
-from __future__ import annotations
-
 from leaselib._monitoring.failures import FailureGroup
 from leaselib._monitoring.reports.display import pluralize
 from leaselib._util.clock import to_ms

@@ -8,8 +8,6 @@
 `scheduler` is a `leaselib.Scheduler` built from the `LEASELIB` setting. It starts in processes that serve requests.
 """
 
-from __future__ import annotations
-
 from leaselib import Scheduler
 from leaselib.integrations.django._scheduler import project_scheduler
 

@@ -1,7 +1,5 @@
 """Mask leaselib's secret settings in Django's error mails and debug pages."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from django.views import debug

@@ -1,7 +1,5 @@
 """Define the tasks of all installed apps, so that a process can run those that another process enqueues."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from django.conf import settings

@@ -1,7 +1,5 @@
 """The backend for Django's tasks framework, `django.tasks`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

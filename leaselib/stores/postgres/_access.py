@@ -1,7 +1,5 @@
 """Check that a scheduler with this URL can create and write the store's tables, and that strangers cannot."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

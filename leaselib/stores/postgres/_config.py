@@ -1,7 +1,5 @@
 """Parse a PostgreSQL URL into leaselib's own options and libpq's connection parameters."""
 
-from __future__ import annotations
-
 import inspect
 import math
 import os

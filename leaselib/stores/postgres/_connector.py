@@ -1,7 +1,5 @@
 """Resolve a store's hosts and open a session to the first address that works, within a deadline."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from psycopg import Error, OperationalError

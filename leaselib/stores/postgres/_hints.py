@@ -8,8 +8,6 @@ queue from being emptied, and once it is full, each transaction that notifies fa
 - No hint is sent while more than a hundredth of the queue is in use, whoever is to blame.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The statements that are particular to a transaction's last write. The connection is psycopg's or psycopg2's."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Sequence
 from typing import Any

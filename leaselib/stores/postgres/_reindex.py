@@ -1,7 +1,5 @@
 """Rebuild the job indexes of a namespace with the functions of `16_reindex.sql`. Each batch is one transaction."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

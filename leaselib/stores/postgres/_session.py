@@ -8,8 +8,6 @@ After each reply, the session calls `note_reply`. For an instance's own requests
 extends the `Deadline` by the time spent waiting. They can thus succeed on a server that is slow but keeps answering.
 """
 
-from __future__ import annotations
-
 import os
 import selectors
 import socket

@@ -1,7 +1,5 @@
 """Parse the URL parameters that redis-py defines. This module does not need redis-py."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -4,8 +4,6 @@ A cluster forwards each message to all of its nodes, so the sender and the liste
 a listener. The server disconnects one that stops reading, at the `client-output-buffer-limit` for `pubsub`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ The server checks permissions before all of those, so such an error shows that t
 rejects a command with too few arguments before it checks permissions, so each probe must have the required arguments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from leaselib.stores._connection import Deadline

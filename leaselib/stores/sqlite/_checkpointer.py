@@ -15,8 +15,6 @@ does not prevent this, because it continues without the write lock if it cannot 
    copy frames or record them as copied, but still allows emptying the log.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """The settings of a SQLiteStore."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Detect file systems on which SQLite's locks and shared memory are unreliable."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -8,8 +8,6 @@ writers that have waited longest. Three mechanisms replace it:
 3. A writer that still finds the database locked retries more often the longer it has waited.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Parsing and validation of Redis URLs and options."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Take a random walk on a store and on the lease rules together."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from leaselib._leases.records import ClaimRequest, ClaimResponse

@@ -3,8 +3,6 @@
 A server's clock cannot be frozen. The reference therefore uses the time that the store reported or recorded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal, get_args

@@ -1,7 +1,5 @@
 """The lease rules satisfy the invariants on random walks."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -3,8 +3,6 @@
 Each source of randomness has its own generator, so removing a fault does not change unrelated random choices.
 """
 
-from __future__ import annotations
-
 import bisect
 import hashlib
 import itertools

@@ -1,7 +1,5 @@
 """Derive a plan from a seed. Some seeds add a variation for a situation that uniform random faults rarely produce."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The jobs, instances and faults of one seed. Times are milliseconds since its start."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Index the journal of a day. Times are milliseconds since its start."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

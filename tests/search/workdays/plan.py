@@ -1,7 +1,5 @@
 """Derive a day from a seed. Times are milliseconds since its start. This module does not import leaselib."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from random import Random
 

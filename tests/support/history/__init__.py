@@ -6,8 +6,6 @@
 - `guarantees` and `liveness` check progress and time bounds.
 """
 
-from __future__ import annotations
-
 from tests.support.history import cross_checks, decisions, processes
 from tests.support.history.base import Entry, Fact, History, JobProfile, Violation
 from tests.support.history.invariants import INVARIANTS

@@ -4,8 +4,6 @@ The seeded core and the stress tests share these checks. Callers decide when the
 time bound to apply.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Check time bounds and resource use. Callers supply the measurements and decide when a bound applies."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 

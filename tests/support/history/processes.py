@@ -4,8 +4,6 @@ A process can freeze between starting a handler and logging that. The order of a
 `decided` facts and passed checks where possible. A passed check proves that the run was held when the check began.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -3,8 +3,6 @@
 A failed run prints the command that repeats its faults. The exit code is 1 if an invariant was violated.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

@@ -3,8 +3,6 @@
 After a failover the old primary accepts writes for about ten seconds from clients that have not asked the sentinel.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Faults always begin and end in the planned order. A slow step, such as a server restart, delays all later steps.
 """
 
-from __future__ import annotations
-
 import functools
 import heapq
 import itertools

@@ -3,8 +3,6 @@
 For a server, a proxy recognizes the request by its bytes. For SQLite, a wrapper around the connection drops it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -3,8 +3,6 @@
 The store audit cannot distinguish operator actions from requests of instances, so this job has its own checks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """Derive the faults of a chaos test from a seed."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from typing import Literal

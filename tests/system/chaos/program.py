@@ -1,7 +1,5 @@
 """Extend `instance_program` with manual runs, a cron job and a handler for stored jobs."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 from zoneinfo import ZoneInfo

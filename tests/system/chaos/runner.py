@@ -1,7 +1,5 @@
 """Run one chaos test: start a store and instances, inject faults, wait for recovery and check the history."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import shlex

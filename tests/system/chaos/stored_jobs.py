@@ -1,7 +1,5 @@
 """A program that creates, edits and deletes stored jobs during a chaos test, and the checks of what became of them."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

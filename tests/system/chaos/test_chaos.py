@@ -3,8 +3,6 @@
 These tests use fixed seeds. `python -m tests.system.chaos` tries others.
 """
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Iterator

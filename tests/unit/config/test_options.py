@@ -1,7 +1,5 @@
 """Defaults and validation of job options."""
 
-from __future__ import annotations
-
 import os
 from datetime import timedelta
 from decimal import Decimal

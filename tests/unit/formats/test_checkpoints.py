@@ -1,7 +1,5 @@
 """Encoding and limits of checkpoints and results."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import sys

@@ -1,7 +1,5 @@
 """Stored records and their conversion to public values."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta, timezone
 

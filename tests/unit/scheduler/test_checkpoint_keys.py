@@ -1,7 +1,5 @@
 """A checkpoint must not have dict keys that JSON would change."""
 
-from __future__ import annotations
-
 import pytest
 
 from leaselib import ConfigurationError

@@ -1,7 +1,5 @@
 """Handler arguments, options from other schedulers, and warnings at registration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial, wraps

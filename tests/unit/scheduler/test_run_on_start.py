@@ -1,7 +1,5 @@
 """When the startup run of a job with `run_on_start` happens, in virtual time."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from random import Random
 from typing import Any

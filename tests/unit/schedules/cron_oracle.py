@@ -8,8 +8,6 @@ It deliberately differs from Vixie cron in two ways: a jump of exactly three hou
 time, and a larger jump back does not repeat fixed-time jobs.
 """
 
-from __future__ import annotations
-
 from calendar import monthrange
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

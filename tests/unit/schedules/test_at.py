@@ -1,7 +1,5 @@
 """The schedule with a single slot."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo

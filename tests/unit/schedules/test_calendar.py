@@ -1,7 +1,5 @@
 """Calendar fields, and the bounds of recurring schedules."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta
 from typing import Any
 

@@ -3,8 +3,6 @@
 Expected slots are written as day of the month, local time and offset: `08T03:00-04:00`.
 """
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo

@@ -1,7 +1,5 @@
 """Parsing of cron text: accepted expressions and their slots, rejected expressions and their errors."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import UTC, datetime
 

@@ -3,8 +3,6 @@
 `cron_oracle` simulates Vixie cron, including clock changes. cronsim is compared only in UTC.
 """
 
-from __future__ import annotations
-
 import itertools
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo

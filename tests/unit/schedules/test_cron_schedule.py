@@ -1,7 +1,5 @@
 """The cron schedule: time zones, distant dates, counting and value semantics."""
 
-from __future__ import annotations
-
 import copy
 import importlib.resources
 import pickle

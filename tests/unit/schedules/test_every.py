@@ -1,7 +1,5 @@
 """The interval schedule: validation, slots and value semantics."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 from datetime import UTC, datetime, timedelta

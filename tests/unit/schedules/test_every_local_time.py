@@ -1,7 +1,5 @@
 """Intervals of whole days that keep their local time."""
 
-from __future__ import annotations
-
 import pickle
 from datetime import UTC, datetime, timedelta
 from typing import Any

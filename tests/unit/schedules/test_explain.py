@@ -1,7 +1,5 @@
 """Plain English explanations of schedules."""
 
-from __future__ import annotations
-
 import pytest
 
 from leaselib import Cron, Every, Schedule

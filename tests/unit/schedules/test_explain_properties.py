@@ -1,7 +1,5 @@
 """Read an English explanation back, and check that it describes exactly the schedule's slots."""
 
-from __future__ import annotations
-
 import calendar
 import re
 from datetime import UTC, date, datetime, timedelta

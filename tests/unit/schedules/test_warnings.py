@@ -1,7 +1,5 @@
 """Warnings about times that are valid, but probably meant differently."""
 
-from __future__ import annotations
-
 from datetime import date, datetime, timedelta
 from zoneinfo import ZoneInfo
 

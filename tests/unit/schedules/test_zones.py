@@ -1,7 +1,5 @@
 """Spellings of UTC, the machine's zone and the scheduler's default zone."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

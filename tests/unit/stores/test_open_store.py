@@ -1,7 +1,5 @@
 """Store URLs: parsing, error messages and password masking."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

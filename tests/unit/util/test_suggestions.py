@@ -1,7 +1,5 @@
 """Every value that an error message suggests is accepted where the refused value was given."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

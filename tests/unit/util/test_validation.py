@@ -1,7 +1,5 @@
 """Validation of names, and suggestions for misspelled ones."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

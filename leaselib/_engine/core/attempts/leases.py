@@ -6,8 +6,6 @@ every renewal moves. By default, the handler is aborted at the deadline, so that
 A *channel* is the request queue of one store connection. Heartbeats have their own, beside the main channel.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from leaselib._engine.core.io.outbox import Channel, PendingRequest

@@ -8,8 +8,6 @@ The decision depends on `attempt.abort`, which says whether the handler was aske
 In the last two cases, a handler that has not ended after a grace period is *hung*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 

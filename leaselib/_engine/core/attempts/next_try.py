@@ -8,8 +8,6 @@ The record is updated after the handler has ended and freed its thread, but befo
 store is unavailable, the update is retried. The attempt's heartbeats continue meanwhile.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

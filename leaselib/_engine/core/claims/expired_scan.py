@@ -4,8 +4,6 @@ An instance is a backup for every run of its jobs, including runs that it has ne
 heartbeats, a single scan asks the store for all expired or released leases of those jobs.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.claims.takeover import Takeovers
 from leaselib._engine.core.clock_sync import ClockSync
 from leaselib._engine.core.io.recurring import RecurringRequest

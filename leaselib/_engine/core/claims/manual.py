@@ -4,8 +4,6 @@ A manual run normally has the current time as its slot. With `overlap="skip"`, t
 *superseded* once that run has started. So a scheduled slot that is already due is normally claimed first.
 """
 
-from __future__ import annotations
-
 import abc
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ A claim is dropped only if it would be refused and write nothing. That does not 
 expired-lease scan covers runs that an instance never claimed.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from leaselib._engine.core.claims.slots import SlotClaim

@@ -6,8 +6,6 @@ and waits in `CoreState.lane` until the dispatcher reserves a thread for it. Onl
 `Contention` avoids claims that would lose to other instances. `Takeovers` watches other instances' unfinished runs.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from leaselib._engine.core.attempts.lifecycle import AttemptLifecycle

@@ -11,8 +11,6 @@ A claim never jumps over a slot, because only a plan records the reason. A job t
 has become too late, is planned again instead.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from leaselib._engine.core.planner import SHORT_RUN_MS, Start, held_until_ms, on_time

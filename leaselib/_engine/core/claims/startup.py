@@ -10,8 +10,6 @@
 The first instance removes the slot when it stops, so a restart counts as a new start.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import partial
 

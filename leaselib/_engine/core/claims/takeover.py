@@ -67,8 +67,6 @@ If this instance's own attempt ends without finishing its run, the run is normal
 this process, and `admit` after an outage of the store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import ClassVar

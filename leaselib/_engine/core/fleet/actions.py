@@ -7,8 +7,6 @@ An entry can be committed later than its timestamp, so each poll also reads the 
 `_applied` has the entries that the previous poll returned, to tell them from the new ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from leaselib._engine.core.clock_sync import ClockSync

@@ -1,7 +1,5 @@
 """Elects the instance that scans for overdue jobs."""
 
-from __future__ import annotations
-
 from leaselib._engine.core.io.outbox import Query
 from leaselib._engine.core.polls import InstancePoll
 from leaselib._leases.formats.entries import Entry, EntryKind

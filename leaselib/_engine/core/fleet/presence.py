@@ -1,7 +1,5 @@
 """Publish an instance's presence report, from which other instances and monitoring learn that it is running."""
 
-from __future__ import annotations
-
 import json
 
 from leaselib._engine.core.jobs.code_jobs import CodeJob

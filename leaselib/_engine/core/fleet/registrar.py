@@ -9,8 +9,6 @@ updates. The order of the reads matters. An instance writes its report before it
 read second include a registrant that has just started. If they were read first, its registration could be dropped.
 """
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 

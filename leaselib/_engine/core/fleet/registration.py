@@ -7,8 +7,6 @@ precedence over its group's. `_jobs.definitions.registry` has the format.
 Each update is conditional: it fails unless the record still has the values in `expected`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final

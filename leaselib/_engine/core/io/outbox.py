@@ -5,8 +5,6 @@ and the main one carries the other requests.
 After a batch has failed as a whole, its channel waits, and then tests the store with a small request, the *probe*.
 """
 
-from __future__ import annotations
-
 import abc
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A *round* is one repetition of such a request, from `start_round` to `schedule_next`. It can take several round trips.
 """
 
-from __future__ import annotations
-
 import abc
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """An estimate of the store's clock, from the times in its responses."""
 
-from __future__ import annotations
-
 CLOCK_STEP_MS = 100
 """A deviation that exceeds the measurement error by more than this means that a clock was set."""
 DRIFT_DIVISOR = 2_000

@@ -7,8 +7,6 @@ The *silence* of an outage is the time from the last response before it to the f
 whether the leases of healthy runners may have expired meanwhile.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.io.outbox import Channel
 from leaselib._engine.core.io.store_clock import StoreClock
 from leaselib._engine.core.ports import Effects

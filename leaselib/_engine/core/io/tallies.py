@@ -4,8 +4,6 @@ A run is counted by the instance whose request has ended it, once the store has 
 the instance's whole entry, so it is safe to repeat. An instance that has counted nothing new sends nothing.
 """
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import defaultdict
 from typing import Protocol

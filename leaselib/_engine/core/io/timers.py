@@ -1,7 +1,5 @@
 """Containers for things that become due later."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable

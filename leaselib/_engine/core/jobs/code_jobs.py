@@ -14,8 +14,6 @@ available to run it. The planner uses that to tell a slot that was missed during
 `PlannedJob` and its base class `LoadedJob` document the public methods that have no docstring here.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, NamedTuple

@@ -10,8 +10,6 @@ store which jobs are due, and has those jobs marked as stale.
 Each batch has at most one query for stale jobs, so queries do not pile up during an outage.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Container, Mapping
 from functools import partial

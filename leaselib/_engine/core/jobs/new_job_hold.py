@@ -12,8 +12,6 @@ after the write, and takes the pause back if the hold has ended.
 The same read shows whether a restore has made the store forget a job's runs. See `doubt.plan_first_load`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 from leaselib._engine.core.io.outbox import Query

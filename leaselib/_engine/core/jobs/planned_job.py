@@ -8,8 +8,6 @@ A slot is *settled* once it has a run, or a recorded reason for none. The *due t
 first unsettled slot.
 """
 
-from __future__ import annotations
-
 import abc
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ slots, such as the first unsettled one. The `Situation` says since when this ins
 run the job, and whether the job is short of threads.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from leaselib._engine.core import planner

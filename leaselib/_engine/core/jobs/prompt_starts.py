@@ -5,8 +5,6 @@ Its slot is then *prompt*. Only the request's process and the dedicated workers 
 instances still wait out the jitter.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.claims.slots import SlotClaim, queue_slot
 from leaselib._engine.core.shared_state import InstanceState
 from leaselib._engine.core.state.job import LoadedJob

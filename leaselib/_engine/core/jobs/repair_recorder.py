@@ -4,8 +4,6 @@
 a job's record with its ended runs, to find what the record still lacks. See `_jobs.missing.reviewing`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Polls for the jobs that have run requests."""
 
-from __future__ import annotations
-
 from leaselib._engine.core.polls import InstancePoll
 from leaselib._engine.core.shared_state import InstanceState
 from leaselib._leases.requests import FindJobs, FoundJobs

@@ -7,8 +7,6 @@ allows it. A request without a claim stays in the record, where the instances fi
 A job's *source* is its handler if it is a stored job. All jobs in code share one source.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.claims.manual import QUEUED_RETRY_MS, RequestedClaim, queue_request
 from leaselib._engine.core.jobs.planned_job import PlannedJob
 from leaselib._engine.core.shared_state import CoreState

@@ -8,8 +8,6 @@ The response to an update can get lost. So an update with skipped slots also sto
 the job finds that token in the record, the update was applied, and the slots are reported then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple

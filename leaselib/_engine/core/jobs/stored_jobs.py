@@ -4,8 +4,6 @@ Each `LoadedStoredJob` has one definition. An edit replaces the object, so a run
 `PlannedJob` and its base class `LoadedJob` document the methods that have no docstring here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar

@@ -3,8 +3,6 @@
 An instance wants the turn while it has both a waiting claim and a thread for it, so an idle handler costs no request.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from functools import partial

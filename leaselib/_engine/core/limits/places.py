@@ -4,8 +4,6 @@ A dead run keeps its place for a while, so that its takeover need not wait for o
 comes, as when the planner leaves the run for a later slot to replace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from leaselib._engine.core.io.outbox import Query

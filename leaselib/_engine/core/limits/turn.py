@@ -3,8 +3,6 @@
 A turn expires unless it is renewed. If its holder dies, the next one assumes a start at the turn's last moment.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection
 from functools import partial

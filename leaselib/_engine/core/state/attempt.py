@@ -1,7 +1,5 @@
 """One execution of a run on this instance."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto

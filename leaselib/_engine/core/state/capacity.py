@@ -1,7 +1,5 @@
 """Thread accounting. A claim is sent only with a reserved thread, so a won run never waits for another handler."""
 
-from __future__ import annotations
-
 import math
 import sys
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ To *plan* a job is to choose its next slot from its record in the store, and to 
 Those that are lost are then *listed* in the record as missing work.
 """
 
-from __future__ import annotations
-
 import abc
 from dataclasses import dataclass, field
 from datetime import tzinfo

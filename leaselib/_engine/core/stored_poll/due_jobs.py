@@ -5,8 +5,6 @@ index of due jobs, and asks for about as many to be loaded as can start soon. If
 *backlog* (`has_more`). Its scan then continues as the loaded jobs start, without waiting for the next round.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.shared_state import InstanceState
 from leaselib._engine.core.stored_poll.due_scan import DueScan
 from leaselib._leases.formats.presence import HANDLER_PREFIX

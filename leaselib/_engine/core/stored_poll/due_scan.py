@@ -8,8 +8,6 @@ waiting, the next scan begins without waiting for the poll. The waiting jobs use
 its *room* for more jobs. Jobs that are loaded before they are due count against `MAX_EARLY_JOBS` instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import NamedTuple

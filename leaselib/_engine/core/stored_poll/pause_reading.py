@@ -1,7 +1,5 @@
 """Keeps `InstanceState.handler_pauses` up to date. The store does not enforce these pauses, so instances do."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from leaselib._engine.core.io.outbox import Query

@@ -9,8 +9,6 @@ A *scan* loads about as many due jobs of one handler as can start soon. If more 
 `io.recurring` documents the methods that have no docstring here.
 """
 
-from __future__ import annotations
-
 from leaselib._engine.core.polls import InstancePoll
 from leaselib._engine.core.shared_state import InstanceState
 from leaselib._engine.core.state.job import LoadedJob

@@ -5,8 +5,6 @@ Loading such a job corrects its due slot. The indexes cannot tell it from other 
 one page per poll.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from leaselib._engine.core.io.outbox import Query

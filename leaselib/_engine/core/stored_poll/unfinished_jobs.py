@@ -4,8 +4,6 @@ An instance keeps a stored job in memory only while the job has work. To *load* 
 the store. The *poll* for stored jobs queries the store periodically, and each repetition is a *round*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from leaselib._engine.core.io.outbox import Query

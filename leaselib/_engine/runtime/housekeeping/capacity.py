@@ -1,7 +1,5 @@
 """Warn before a store is full. The last check and warning are stored, so that the instances do not all repeat them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -16,8 +16,6 @@ In the last two cases, the record's key "removed" says when that happened. Once 
 the store to delete its record and runs. The store refuses if the job is running, or if a late claim could repeat a run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import batched
 

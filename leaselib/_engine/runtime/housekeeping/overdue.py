@@ -23,8 +23,6 @@ resumes at a field of `ScanProgress`, which each scan saves in the store for the
 | `_jobs_changed_by_operators` | `scanned_ms` | always |
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

@@ -5,8 +5,6 @@ the jobs through indexes, such as `overdue`, `running` and `code` (the jobs in c
 of each index, so it saves its positions, and the next scan continues from them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Index the failed slots that an earlier release has left. `_monitoring.sweep` decides when that is necessary."""
 
-from __future__ import annotations
-
 from leaselib._engine.runtime.housekeeping.scan import Scan, Walk
 from leaselib._jobs.missing import edits, kinds
 from leaselib._leases.formats.entries import EntryKind

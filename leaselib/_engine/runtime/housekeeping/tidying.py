@@ -11,8 +11,6 @@ A *registration* is the stored definition of a job in code. Its *registrant* is 
 that started with identical jobs.
 """
 
-from __future__ import annotations
-
 from itertools import batched
 
 from leaselib._engine.runtime.housekeeping.expiry import delete_expired_jobs

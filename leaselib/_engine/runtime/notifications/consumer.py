@@ -1,7 +1,5 @@
 """A thread for queued work that must never delay a run: events, alerts and pings."""
 
-from __future__ import annotations
-
 import threading
 from abc import ABC, abstractmethod
 from contextlib import suppress

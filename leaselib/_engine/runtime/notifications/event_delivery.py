@@ -1,7 +1,5 @@
 """Delivers events to listeners and the log on a separate thread, so that neither can delay a claim or a heartbeat."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress

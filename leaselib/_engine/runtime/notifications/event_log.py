@@ -4,8 +4,6 @@ Lost slots are `skip` events with one of `LOST_REASONS`, which this module calls
 reports something else: an attempt has lost its lease, for example because its handler hangs.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from datetime import datetime, timedelta

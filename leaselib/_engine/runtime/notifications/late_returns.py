@@ -3,8 +3,6 @@
 The store refuses its outcome, so only the log and an alert can keep an operator from repeating the work.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from leaselib._leases.records import RunRecord

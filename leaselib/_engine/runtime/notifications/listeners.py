@@ -1,7 +1,5 @@
 """The event listeners of a scheduler, which outlive its instances."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress

@@ -1,7 +1,5 @@
 """Keep a backlog of overdue jobs from flooding the log."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 from leaselib._util.suggestions import suggest_command, usable_advice

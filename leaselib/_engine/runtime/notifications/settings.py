@@ -1,7 +1,5 @@
 """Internal timeouts of the threads that notify. Tests replace them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

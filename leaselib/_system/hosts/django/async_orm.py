@@ -7,8 +7,6 @@ Wrapping the call in asgiref's `ThreadSensitiveContext` is no alternative. It wo
 handler enters itself, and turn off asgiref's check for deadlocks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor  # noqa: TID251 - asyncio needs an executor.
 from contextlib import suppress

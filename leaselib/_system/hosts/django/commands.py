@@ -3,8 +3,6 @@
 The answers decide whether jobs start, and whether the real store may be used.
 """
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 

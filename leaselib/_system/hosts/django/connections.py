@@ -5,8 +5,6 @@ stay idle instead, so it keeps its connections only while it goes straight from 
 the next. `close_stale_django_connections` runs between two such calls, and `close_django_connections` after the last.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Django has a hook only for the time after a commit, so this module wraps methods of the connection object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module

@@ -11,8 +11,6 @@ installed, so those must be restored. The owner of a wrapper is inferred from wh
 | at any other time | a handler or listener | discarded |
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

@@ -6,8 +6,6 @@ A job that *follows* a transaction must not start before the commit, nor at all 
 Some facts are in Django's undocumented attributes. If one is missing, `best_effort` warns once and skips its block.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ A package wraps queries in one of two ways. It appends a function to `connection
 method behind an attribute, as in `connection.cursor = traced_cursor`.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 from typing import Any, NamedTuple

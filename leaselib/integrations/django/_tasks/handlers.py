@@ -4,8 +4,6 @@ A receiver of `task_finished` may read the result, or tell another process to. S
 store has accepted the outcome.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Read the `OPTIONS` of a task backend. `Scheduler.handler` validates the options themselves."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

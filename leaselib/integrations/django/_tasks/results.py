@@ -7,8 +7,6 @@ be longer. So an ID has a digest of the handler's name instead, and then the dig
     ID    0c5d7e21f9a84b36-4be1a7c25d0e9f13a6b8c7d2e4f01a39
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import json

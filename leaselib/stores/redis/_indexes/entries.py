@@ -8,8 +8,6 @@ On a sharded store, a job's entries carry a *stamp*, a random value that every w
 tells `store_entries` that another client has written since `read_entries`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 

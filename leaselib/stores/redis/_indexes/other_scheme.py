@@ -7,8 +7,6 @@ The mere existence of the other scheme's indexes is no error. A reindex does not
 may still depend on them. So this check only takes job names from them, and then examines each job.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 

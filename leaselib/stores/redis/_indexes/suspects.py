@@ -17,8 +17,6 @@ removes it or it expires. A mark for a finished change has an empty token, and m
 been indexed again. `upkeep` writes the marks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any

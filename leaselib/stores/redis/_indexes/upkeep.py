@@ -23,8 +23,6 @@ job's entries are stored or the job is marked as changed. Suppose that client A 
 updates the same job and stores its entries. A's step 4 finds another stamp than its step 1, so it only marks the job.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Obtain the credentials for a new connection from a redis-py `CredentialProvider`."""
 
-from __future__ import annotations
-
 import redis
 from redis.credentials import UsernamePasswordCredentialProvider
 

@@ -4,8 +4,6 @@ A cluster groups its keys into *hash slots*, and the *slot map* gives the node o
 its keys move one by one from the *source* node to the *importing* node.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass

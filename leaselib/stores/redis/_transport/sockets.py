@@ -1,7 +1,5 @@
 """Open TCP connections for redis-py, which would resolve the host name without a time limit."""
 
-from __future__ import annotations
-
 import math
 import socket
 from collections.abc import Mapping

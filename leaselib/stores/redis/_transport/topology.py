@@ -4,8 +4,6 @@ redis-py's Sentinel and cluster clients are not used, because they retry on thei
 All connections of a store share one topology. It needs no lock, because its attributes are only ever replaced whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Deliberate bugs in the lease rules."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from dataclasses import replace

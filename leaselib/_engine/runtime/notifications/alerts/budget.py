@@ -5,8 +5,6 @@ All other use of the store for alerts is called *sharing*. For example, instance
 each has sent or is sending. An alert can be sent without sharing, so sharing is cut short first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

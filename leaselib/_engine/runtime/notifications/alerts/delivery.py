@@ -4,8 +4,6 @@
 this one stops. The base class `Consumer` owns the thread, which calls `_take` for the next item and then `_consume`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Collection

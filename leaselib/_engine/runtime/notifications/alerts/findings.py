@@ -3,8 +3,6 @@
 The rate limit can delay an alert for an hour, and its jobs may have recovered or been repaired by then.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from itertools import islice
 from typing import Any, NamedTuple

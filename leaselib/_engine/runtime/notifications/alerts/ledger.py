@@ -13,8 +13,6 @@ program sent the alert, or that the alert covered one of its `losses`, such as t
 The module `limits` builds keys and markers. Their form must not change, because instances of other releases read them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

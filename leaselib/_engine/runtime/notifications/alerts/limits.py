@@ -11,8 +11,6 @@ slots of several jobs, has a quiet period for each loss instead, so that one job
     loss KEY LOSS          a marker for each of its losses
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from leaselib._engine.runtime.notifications.alerts.ledger import Alert

@@ -11,8 +11,6 @@ Alerts about lost slots have the kind `skip`, after their event. If too many top
 further alerts are merged into one, the kind's *summary*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

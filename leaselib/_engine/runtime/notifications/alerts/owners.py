@@ -5,8 +5,6 @@ alert that the shop has not sent yet. The shop should send both alerts, because 
 people. The blog sends them only if the shop does not.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import cached_property

@@ -20,8 +20,6 @@ alerts go before saved ones. From `close` on, after the handlers, new alerts are
 left in the store for another instance.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress

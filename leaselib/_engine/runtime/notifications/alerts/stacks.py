@@ -1,7 +1,5 @@
 """Shows where a hung call is waiting."""
 
-from __future__ import annotations
-
 import threading
 import traceback
 from collections.abc import Sequence

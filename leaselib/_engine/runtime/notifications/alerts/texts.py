@@ -9,8 +9,6 @@ A `program` argument identifies the instances that have the same jobs in code an
 of `Alert`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Alert functions are called one at a time, because they may share a mail connecti
 this instance's alerts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

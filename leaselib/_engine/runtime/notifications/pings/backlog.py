@@ -4,8 +4,6 @@ A check is what a monitoring service tracks, usually one job. The pings of a che
 that arrived after its result would look like a hung run. Each check backs off separately.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

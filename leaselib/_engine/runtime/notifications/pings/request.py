@@ -3,8 +3,6 @@
 A *check* is what the service tracks with the pings, usually one job.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

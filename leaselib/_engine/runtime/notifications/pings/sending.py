@@ -9,8 +9,6 @@ to retry a ping, the thread sends the pings of the other checks.
 Ping URLs contain secrets. Log messages name only the host.
 """
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 from leaselib._engine.runtime.notifications.consumer import Consumer

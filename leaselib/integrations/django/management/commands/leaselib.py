@@ -1,7 +1,5 @@
 """The `manage.py leaselib` command."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import logging
