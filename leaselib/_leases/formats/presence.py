@@ -206,7 +206,7 @@ class Instance:
 
     @property
     def busy_workers(self) -> int | None:
-        """How many of its threads were in use at its last report. None for an instance of an earlier release."""
+        """How many of its threads were in use at its last report, or None if the report does not say."""
         return None if self.report is None else self.report.busy_workers
 
     @property
@@ -218,7 +218,7 @@ class Instance:
     def supported(self) -> bool:
         """Whether this release of leaselib can read the instance's list of jobs.
 
-        It is False for an instance of a very old release. This is not a full compatibility check: even if it is True,
-        the two releases may be unable to share a store.
+        This is not a full compatibility check: even if it is True, the instance's release may be unable to share a
+        store with this one.
         """
         return self.report is None or bool(self.report.group)

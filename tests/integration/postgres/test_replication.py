@@ -140,8 +140,8 @@ def test_cancelled_wait_for_the_standby_is_an_error(primary, standby, make_store
 )
 @pytest.mark.parametrize(("installed", "filled_table"), [(None, "schema_version"), (7, "job_indexes"), (8, None)])
 def test_logical_replication_continues_after_the_manuals_steps(make_store, installed, filled_table, has_stopped):
-    def follow_manual(containing):
-        (statement,) = re.findall(f"`([^`\n]*{containing}[^`\n]*)`", pages.read("postgresql.md"))
+    def follow_manual(containing, page="postgresql.md"):
+        (statement,) = re.findall(f"`([^`\n]*{containing}[^`\n]*)`", pages.read(page))
         subscriber.sql(statement)
 
     def is_replicated(table):
@@ -173,7 +173,7 @@ def test_logical_replication_continues_after_the_manuals_steps(make_store, insta
             until(lambda: is_replicated("orders"), "the application's table to replicate")
         if filled_table:  # The upgrade from version 8 adds no table, so it needs no steps.
             subscriber.sql(schema_sql())
-            follow_manual(f"TRUNCATE leaselib.{filled_table}")
+            follow_manual(f"TRUNCATE leaselib.{filled_table}", pages.CHANGELOG if installed else "postgresql.md")
             publisher.sql(schema_sql())
         start_run(store)
         if filled_table:
