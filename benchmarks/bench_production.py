@@ -18,7 +18,7 @@ sys.path.append(str(Path(__file__).parents[1]))
 
 from harness.common import markdown_table, number, versions
 
-from tests.support.production import SETUPS, Deployment, deploy
+from tests.support.hosts.production import SETUPS, Deployment, deploy
 
 SAMPLE_S = 1
 PROGRESS_S = 30

@@ -9,8 +9,8 @@ import pytest
 
 from leaselib import At, MemoryStore, open_store
 from leaselib._jobs.pauses.entries import HOLD
+from tests.support.operators.transfer import load
 from tests.support.releases import RELEASE_1_2_8, extract_release
-from tests.support.transfer import load
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -12,10 +12,10 @@ from leaselib import Every, open_store, overview
 from leaselib._monitoring.pause_of_all_jobs import find_pause_of_all_jobs
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._util.clock import to_ms
-from tests.support.deadlines import deadline
-from tests.support.instance_info import register_instance
-from tests.support.interruptions import cut_off
+from tests.support.operators.interruptions import cut_off
+from tests.support.plugins.deadlines import deadline
 from tests.support.programs import PROJECT_ROOT
+from tests.support.records.instance_info import register_instance
 from tests.support.releases import PREVIOUS_RELEASE, extract_release
 from tests.support.waiting import until
 

@@ -7,10 +7,10 @@ from contextlib import closing
 import pytest
 
 from leaselib import PostgresStore
-from tests.support.postgres_schemas import describe_schema
-from tests.support.postgres_servers import postgres_server
+from tests.support.plugins.tiers import release_except
 from tests.support.releases import RELEASES, extract_release
-from tests.support.tiers import release_except
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.stores.postgres_schemas import describe_schema
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

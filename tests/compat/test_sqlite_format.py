@@ -7,7 +7,7 @@ from leaselib import SQLiteStore
 from leaselib._leases import requests
 from leaselib._leases.requests import Finish
 from leaselib._util.clock import from_ms, to_ms
-from tests.support.store_registry import ManualClock
+from tests.support.stores.store_registry import ManualClock
 
 NOW_MS = 1_800_000_000_000
 INDEX_NAMES = ("all", "code", "failed", "paused", "overdue", "due", "requested", "expires", "lost")

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.contract.store_driver import StoreDriver
-from tests.support.store_registry import StoreUnderTest
+from tests.support.stores.store_registry import StoreUnderTest
 
 
 @pytest.fixture

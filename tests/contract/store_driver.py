@@ -13,7 +13,7 @@ from leaselib._leases.requests import FindJobs, GetJobStates, UpdateJobMetadata
 from leaselib._leases.views import Run
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
-from tests.support.store_registry import StoreUnderTest
+from tests.support.stores.store_registry import StoreUnderTest
 
 JOB = "job"
 TRIM_AGE_S = 70

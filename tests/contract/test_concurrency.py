@@ -8,7 +8,7 @@ import pytest
 
 from leaselib.stores._base import Store
 from tests.contract.store_driver import JOB, StoreDriver, reported_run
-from tests.support.store_registry import each_store
+from tests.support.stores.store_registry import each_store
 
 THREADS = 8
 

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Scheduler
-from tests.support.store_registry import store_cases
+from tests.support.stores.store_registry import store_cases
 
 SHARED_STORES = [case for case in store_cases(variants=False) if case.values[0] not in ("memory", "custom")]
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("store_name", SHARED_STORES)]

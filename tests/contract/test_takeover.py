@@ -12,10 +12,10 @@ import pytest
 
 from leaselib import At, Every, Scheduler, open_store
 from leaselib._util.clock import SYSTEM
-from tests.support.claims import due, win
-from tests.support.deadlines import deadline
-from tests.support.dict_store import DictStore
-from tests.support.store_registry import each_store
+from tests.support.plugins.deadlines import deadline
+from tests.support.stores.claims import due, win
+from tests.support.stores.dict_store import DictStore
+from tests.support.stores.store_registry import each_store
 from tests.support.waiting import until
 
 JOB = "job"

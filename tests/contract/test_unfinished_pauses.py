@@ -16,9 +16,9 @@ from leaselib._monitoring.pause_of_all_jobs import find_pause_of_all_jobs
 from leaselib._operations import bulk
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._util.clock import to_ms
-from tests.support.instance_info import register_instance
-from tests.support.interruptions import CutOff, cut_off
-from tests.support.store_registry import each_store
+from tests.support.operators.interruptions import CutOff, cut_off
+from tests.support.records.instance_info import register_instance
+from tests.support.stores.store_registry import each_store
 
 pytestmark = each_store("memory", others=pytest.mark.slow, variants=False)
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.support.web import Project
+from tests.support.hosts.web import Project
 
 
 @pytest.fixture

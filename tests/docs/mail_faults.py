@@ -15,7 +15,7 @@ from pathlib import Path
 
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
-from tests.support.mail import smtp_server
+from tests.support.servers.mail import smtp_server
 
 
 class FaultyServer:

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.docs import pages
-from tests.support import nested
-from tests.support.example_projects import DjangoExample
+from tests.support.hosts.example_projects import DjangoExample
+from tests.support.plugins import nested
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import open_store
 from tests.docs import pages
-from tests.support import postgres_servers
+from tests.support.servers import postgres_servers
 
 RUN_EXAMPLE = ("tests.docs.run_example", "example.py")
 

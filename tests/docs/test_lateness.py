@@ -9,8 +9,8 @@ from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms, to_ms
 from tests.docs import pages
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import START_MS, JobSpec, Work, World
+from tests.support.harness.core_scenarios import MINUTE_MS
 
 SLOT_MS = START_MS + 10 * MINUTE_MS
 """Stands for the table's 02:00."""

@@ -6,8 +6,8 @@ import pytest
 
 from tests.docs import pages
 from tests.docs.django_settings import mail_settings
-from tests.support.example_projects import DjangoExample, FlaskExample
-from tests.support.web import Project
+from tests.support.hosts.example_projects import DjangoExample, FlaskExample
+from tests.support.hosts.web import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

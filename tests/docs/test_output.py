@@ -12,7 +12,7 @@ from leaselib import open_store
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
 from tests.docs import pages
-from tests.support.ports import free_port
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
 
 URL = "sqlite:///jobs.db"

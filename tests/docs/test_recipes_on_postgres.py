@@ -9,7 +9,7 @@ from sqlalchemy import create_engine, event, make_url, text
 
 from leaselib import Scheduler
 from tests.docs import pages
-from tests.support.postgres_servers import postgres_server
+from tests.support.servers.postgres_servers import postgres_server
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]

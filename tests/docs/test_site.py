@@ -10,7 +10,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.docs import pages
-from tests.support.browser import PHONE, launch_browser, open_page
+from tests.support.operators.browser import PHONE, launch_browser, open_page
 
 pytestmark = [pytest.mark.system, pytest.mark.release]
 

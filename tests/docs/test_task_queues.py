@@ -5,7 +5,7 @@ import pytest
 from leaselib import Scheduler
 from leaselib.testing import Simulation
 from tests.docs import pages
-from tests.support.postgres_servers import postgres_server
+from tests.support.servers.postgres_servers import postgres_server
 from tests.support.waiting import until
 
 PAGE = "task-queues.md"

@@ -8,7 +8,7 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
-from tests.support.deadlines import RETRY_VARIABLE, TRIES
+from tests.support.plugins.deadlines import RETRY_VARIABLE, TRIES
 from tests.support.programs import PROJECT_ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.system]
 PLANTED_FAULTS = """
 import collections, importlib, json, pathlib
 import pytest
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.history import Violation
 from tests.system.chaos import runner
 from tests.system.conftest import pytest_runtest_makereport, sqlite_cluster
@@ -73,7 +73,7 @@ def run_planted_faults(folder, variables):
     """Return pytest's output, and for each test whether it passed and how often it was tried."""
     (folder / "test_planted.py").write_text(PLANTED_FAULTS)
     environment = {**os.environ, RETRY_VARIABLE: "", "PYTHONPATH": str(PROJECT_ROOT), **variables}
-    plugins = ["-p", "tests.support.deadlines", "-p", "test_planted"]
+    plugins = ["-p", "tests.support.plugins.deadlines", "-p", "test_planted"]
     command = [sys.executable, "-m", "pytest", *plugins, "--junit-xml=results.xml", "test_planted.py"]
     output = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True).stdout
     results = {}

@@ -7,8 +7,8 @@ import pytest
 from leaselib import At, Every, MemoryStore
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations import updates
-from tests.support import stored_runs
-from tests.support.store_registry import each_store
+from tests.support.records import stored_runs
+from tests.support.stores.store_registry import each_store
 
 MOMENT = timedelta(milliseconds=200)
 

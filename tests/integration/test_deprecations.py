@@ -8,7 +8,7 @@ import warnings
 
 import pytest
 
-from tests.support import deprecations
+from tests.support.plugins import deprecations
 from tests.support.programs import PROJECT_ROOT
 
 in_ci_and_outside = pytest.mark.parametrize("is_ci", [False, True], ids=["outside CI", "in CI"])

@@ -12,8 +12,8 @@ from leaselib._jobs.config.rates import start_gap_ms
 from leaselib.cli import run_command
 from leaselib.stores import RunRefusedError
 from leaselib.testing import Simulation
-from tests.support.dashboard import fetch
-from tests.support.dashboards import dashboard
+from tests.support.operators.dashboard import fetch
+from tests.support.operators.dashboards import dashboard
 from tests.support.waiting import until
 
 

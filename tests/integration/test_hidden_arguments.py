@@ -9,10 +9,10 @@ from flask import Flask
 
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
-from tests.support.runtime import RARELY
-from tests.support.stack_variables import SECRET, leaking_variables, shows_in_repr, shows_in_sentry
+from tests.support.hosts.stack_variables import SECRET, leaking_variables, shows_in_repr, shows_in_sentry
+from tests.support.hosts.web import Project
+from tests.support.schedulers.runtime import RARELY
 from tests.support.waiting import until
-from tests.support.web import Project
 
 KWARGS = {"token": SECRET}
 NO_LEAKS = {callback: set() for callback in ("before", "handler", "after", "start", "failed", "alert")}
@@ -142,7 +142,7 @@ import queue
 import django
 from django.conf import settings
 from leaselib import Scheduler
-from tests.support.stack_variables import SECRET, leaking_variables
+from tests.support.hosts.stack_variables import SECRET, leaking_variables
 
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}})
 django.setup()

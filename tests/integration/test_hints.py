@@ -11,9 +11,8 @@ from flask import Flask
 from leaselib import At
 from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
-from tests.support import postgres_servers, redis_servers
-from tests.support.deadlines import deadline
-from tests.support.hints import (
+from tests.support.plugins.deadlines import deadline
+from tests.support.schedulers.hints import (
     RARE_POLLS,
     dedicated_worker,
     enqueue_in_request,
@@ -21,7 +20,8 @@ from tests.support.hints import (
     request,
     web_process,
 )
-from tests.support.proxy import Proxy
+from tests.support.servers import postgres_servers, redis_servers
+from tests.support.servers.proxy import Proxy
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

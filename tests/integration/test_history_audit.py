@@ -18,7 +18,7 @@ from leaselib._leases.rules.runs import close_dead_run
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis import _script
 from tests.support.history import History, JobProfile, audit, check
-from tests.support.sql_stores import claim_request
+from tests.support.stores.sql_stores import claim_request
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -85,7 +85,7 @@ class Audited:
 
 @pytest.fixture(scope="module")
 def postgres_url() -> Iterator[str]:
-    from tests.support.postgres_servers import postgres_server
+    from tests.support.servers.postgres_servers import postgres_server
 
     with postgres_server() as server:
         yield server.url()
@@ -126,7 +126,7 @@ def _on_postgres(url: str) -> Audited:
 def audited_redis(monkeypatch: pytest.MonkeyPatch) -> Iterator[Audited]:
     import redis
 
-    from tests.support.redis_servers import RedisServer
+    from tests.support.servers.redis_servers import RedisServer
 
     text = audit.RedisAudit.script.encode() + _script.text_and_digest()[0]
     digest = hashlib.sha1(text, usedforsecurity=False).hexdigest().encode()

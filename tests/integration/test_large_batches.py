@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, MemoryStore
 from leaselib._util.batching import batched_by_bytes
-from tests.support.transfer import export, load
+from tests.support.operators.transfer import export, load
 
 LATER = At("2100-01-01T00:00Z")
 COUNT = 52

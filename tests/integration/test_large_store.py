@@ -14,11 +14,11 @@ from leaselib._monitoring.reports import survey, survey_selection
 from leaselib._util.clock import to_ms
 from leaselib.cli import _pages, run_command
 from leaselib.testing import Simulation
-from tests.support.dashboard import allow_all, fetch
-from tests.support.dashboards import dashboard
-from tests.support.instance_info import register_instance
-from tests.support.store_registry import ManualClock, each_store
-from tests.support.stored_runs import run
+from tests.support.operators.dashboard import allow_all, fetch
+from tests.support.operators.dashboards import dashboard
+from tests.support.records.instance_info import register_instance
+from tests.support.records.stored_runs import run
+from tests.support.stores.store_registry import ManualClock, each_store
 
 LIMIT = 12
 CROWD = 2 * LIMIT

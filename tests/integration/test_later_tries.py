@@ -10,8 +10,8 @@ import pytest
 from leaselib import At, Scheduler, open_store
 from leaselib._engine.core.attempts.lifecycle import CompletionRequest
 from leaselib._jobs.one_offs.later_tries import waiting_try
-from tests.support.postgres_servers import place, postgres_server, session_url
-from tests.support.stored_runs import run, state_of
+from tests.support.records.stored_runs import run, state_of
+from tests.support.servers.postgres_servers import place, postgres_server, session_url
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

@@ -1,4 +1,4 @@
-"""`tests.support.on_date` moves the date of a whole command. Otherwise a run on a later date would prove nothing."""
+"""`on_date` moves the date of a whole command. Otherwise a run on a later date would prove nothing."""
 
 import subprocess
 import sys
@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from tests.support import on_date
-from tests.support.clock_shim import SteppedClock
-from tests.support.frozen_clock import freeze_clock
+from tests.support.clocks import on_date
+from tests.support.clocks.clock_shim import SteppedClock
+from tests.support.clocks.frozen_clock import freeze_clock
 from tests.support.programs import PROJECT_ROOT
 
 pytestmark = [
@@ -26,7 +26,15 @@ def output_of(command, environment):
 
 
 def test_children_get_the_date_whatever_the_date_of_the_caller_and_the_exit_code_is_kept():
-    command = [sys.executable, "-m", "tests.support.on_date", "2028-02-29 12:00", "sh", "-c", "date -u +%F; exit 3"]
+    command = [
+        sys.executable,
+        "-m",
+        "tests.support.clocks.on_date",
+        "2028-02-29 12:00",
+        "sh",
+        "-c",
+        "date -u +%F; exit 3",
+    ]
     environment = on_date.environment_at(NEW_YEAR_2041_S)
     result = subprocess.run(command, cwd=PROJECT_ROOT, env=environment, capture_output=True, text=True)
     assert (result.returncode, result.stdout, result.stderr) == (3, "2028-02-29\n", "")

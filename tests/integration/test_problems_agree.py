@@ -10,9 +10,9 @@ from leaselib._engine.runtime.notifications.alerts.findings import examine
 from leaselib._monitoring.problems import Status, job_problems
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
-from tests.support.dashboard import fetch
-from tests.support.dashboards import dashboard
-from tests.support.job_records import HOUR, START, Records
+from tests.support.operators.dashboard import fetch
+from tests.support.operators.dashboards import dashboard
+from tests.support.records.job_records import HOUR, START, Records
 
 ALERT_KINDS = ("failed", "skip", "overdue", "blocked", "hang")
 

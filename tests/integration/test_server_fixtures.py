@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from tests.support.ports import free_port, reserve_port
-from tests.support.postgres_servers import postgres_server
+from tests.support.servers.ports import free_port, reserve_port
+from tests.support.servers.postgres_servers import postgres_server
 
 
 def test_reserved_port_is_free_for_a_server_but_not_for_another_test():

@@ -7,8 +7,8 @@ from unittest import mock
 
 import pytest
 
-from tests.support import missing_servers, shell_variables
-from tests.support.deprecations import NO_DEPRECATIONS_VARIABLE
+from tests.support.plugins import missing_servers, shell_variables
+from tests.support.plugins.deprecations import NO_DEPRECATIONS_VARIABLE
 from tests.support.programs import PROJECT_ROOT, SERVERS_VARIABLE
 
 SHELL = {

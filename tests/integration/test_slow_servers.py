@@ -9,11 +9,11 @@ from leaselib import At, PostgresStore, RedisStore, Scheduler, StoreError
 from leaselib._engine.core import Timing
 from leaselib._leases import requests
 from leaselib._util.patience import Patience
-from tests.support.postgres_servers import postgres_server
-from tests.support.proxy import Proxy
-from tests.support.redis_data import find, put_due_job
-from tests.support.redis_servers import RedisServer
-from tests.support.runtime import RARELY, started
+from tests.support.schedulers.runtime import RARELY, started
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.servers.proxy import Proxy
+from tests.support.servers.redis_servers import RedisServer
+from tests.support.stores.redis_data import find, put_due_job
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

@@ -10,9 +10,11 @@ from unittest import mock
 import docker
 import pytest
 
-from tests.support import conda_forge, missing_servers, postgres_servers, programs, redis_servers
-from tests.support.containers import container_port, docker_is_running
-from tests.support.skip_summary import NO_HISTORY, NO_SKIPS_VARIABLE
+from tests.support import programs
+from tests.support.plugins import missing_servers
+from tests.support.plugins.skip_summary import NO_HISTORY, NO_SKIPS_VARIABLE
+from tests.support.servers import conda_forge, postgres_servers, redis_servers
+from tests.support.servers.containers import container_port, docker_is_running
 
 
 @pytest.fixture
@@ -47,7 +49,7 @@ def test_download_uses_no_deprecated_name_of_rattler(tmp_path, platform):
 
 
 def test_container_listens_on_loopback_and_is_killed():
-    with mock.patch("tests.support.containers.docker_is_running"), mock.patch("docker.from_env") as from_env:
+    with mock.patch("tests.support.servers.containers.docker_is_running"), mock.patch("docker.from_env") as from_env:
         run = from_env.return_value.containers.run
         with container_port("redis:8", 6379, program="redis-server") as port:
             assert run.call_args.kwargs["ports"] == {"6379/tcp": ("127.0.0.1", port)}
@@ -62,7 +64,7 @@ def test_missing_docker_daemon_leaves_no_open_socket(monkeypatch, tmp_path):
 
 
 def test_refused_image_pull_skips_with_its_cause():
-    with mock.patch("tests.support.containers.docker_is_running"), mock.patch("docker.from_env") as from_env:
+    with mock.patch("tests.support.servers.containers.docker_is_running"), mock.patch("docker.from_env") as from_env:
         from_env().containers.run.side_effect = docker.errors.APIError("pull rate limit")
         with pytest.raises(pytest.skip.Exception, match=r"cannot pull or start redis:8: pull rate limit.*conda_forge"):
             container_port("redis:8", 6379, program="redis-server").__enter__()
@@ -70,7 +72,7 @@ def test_refused_image_pull_skips_with_its_cause():
 
 def test_missing_docker_skips_with_install_command():
     with (
-        mock.patch("tests.support.containers.docker_is_running", return_value=False),
+        mock.patch("tests.support.servers.containers.docker_is_running", return_value=False),
         pytest.raises(pytest.skip.Exception, match="conda_forge"),
     ):
         container_port("redis:8", 6379, program="redis-server").__enter__()
@@ -86,7 +88,7 @@ def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit
         "def test_second(): skip_missing('chromium')\n"
     )
     environment = {**os.environ, NO_SKIPS_VARIABLE: no_skips, "PYTHONPATH": str(programs.PROJECT_ROOT)}
-    command = [sys.executable, "-m", "pytest", "-p", "tests.support.skip_summary"]
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.plugins.skip_summary"]
     result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert result.stdout.count("2 x chromium was not found") == 1
     assert result.returncode == exit_code
@@ -100,7 +102,7 @@ def test_clone_without_the_history_is_reported_but_does_not_fail_the_run(tmp_pat
         "def test_upgrade(tmp_path): extract_release(PREVIOUS_RELEASE, tmp_path)\n"
     )
     variables = {NO_SKIPS_VARIABLE: "1", "PYTHONPATH": str(programs.PROJECT_ROOT), "GIT_DIR": str(tmp_path)}
-    command = [sys.executable, "-m", "pytest", "-p", "tests.support.skip_summary"]
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.plugins.skip_summary"]
     assert NO_HISTORY in subprocess.check_output(command, cwd=tmp_path, env=os.environ | variables, text=True)
 
 

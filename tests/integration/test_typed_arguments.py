@@ -9,12 +9,12 @@ import pytest
 from leaselib import At, ConfigurationError, Every, MemoryStore, Scheduler, StoredJob
 from leaselib._jobs.definitions.registry import definition_of_run
 from leaselib._util.clock import to_ms
-from tests.support.dashboard import fetch
-from tests.support.dashboards import dashboard
-from tests.support.store_registry import ManualClock
-from tests.support.stored_runs import run, state_of
-from tests.support.transfer import export, load
-from tests.support.typed_arguments import AS_JSON, TYPED
+from tests.support.operators.dashboard import fetch
+from tests.support.operators.dashboards import dashboard
+from tests.support.operators.transfer import export, load
+from tests.support.records.stored_runs import run, state_of
+from tests.support.records.typed_arguments import AS_JSON, TYPED
+from tests.support.stores.store_registry import ManualClock
 from tests.support.waiting import until
 
 DAY = timedelta(days=1)

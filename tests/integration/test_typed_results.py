@@ -21,9 +21,9 @@ from leaselib._monitoring.large_values import OMITTED
 from leaselib._monitoring.overview import read_views
 from leaselib.cli import main
 from leaselib.testing import FakeContext, Simulation
-from tests.support.dashboard import fetch
-from tests.support.dashboards import dashboard
-from tests.support.typed_arguments import AS_JSON, TYPED
+from tests.support.operators.dashboard import fetch
+from tests.support.operators.dashboards import dashboard
+from tests.support.records.typed_arguments import AS_JSON, TYPED
 from tests.support.waiting import until
 
 LOOKALIKE = ["leaselib:typed", "decimal", "1.5"]

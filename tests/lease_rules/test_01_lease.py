@@ -6,8 +6,8 @@ import pytest
 
 from leaselib._leases.views import Attempt, Run
 from tests.contract.store_driver import JOB, StoreDriver, ms, reported_run
-from tests.support.core_scenarios import without_catch_up
 from tests.support.harness import START_MS, World
+from tests.support.harness.core_scenarios import without_catch_up
 
 
 def test_first_claim_wins_and_records_attempt_token_runner_and_lease_end(driver: StoreDriver) -> None:

@@ -10,8 +10,8 @@ from leaselib._jobs.config.options import job_options
 from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
 from tests.lease_rules.one_job import HEARTBEAT, LEASE
-from tests.support.core_scenarios import heartbeat_times, locked, running_attempt
 from tests.support.harness import Delivery, lost_request, lost_response
+from tests.support.harness.core_scenarios import heartbeat_times, locked, running_attempt
 
 
 @in_states(live, expired)

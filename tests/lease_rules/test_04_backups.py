@@ -11,7 +11,8 @@ from leaselib._leases.views import Attempt, Run
 from leaselib._util.clock import to_ms
 from tests.contract.store_driver import JOB, StoreDriver, reported_run
 from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE, OneJob
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
     TAKEOVER_BOUND_MS,
@@ -19,8 +20,7 @@ from tests.support.core_scenarios import (
     runner_and_backup,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Work, World, spec
-from tests.support.tiers import slow_except
+from tests.support.plugins.tiers import slow_except
 
 
 @pytest.mark.parametrize("seed", slow_except(range(5), 0))

@@ -6,8 +6,8 @@ from leaselib._util.clock import from_ms
 from tests.contract.run_states import ENDED, LOST, State, in_states, released
 from tests.contract.store_driver import StoreDriver, reported_run
 from tests.lease_rules.one_job import HEARTBEAT
-from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, running_attempt
 from tests.support.harness import START_MS, Delivery, Work
+from tests.support.harness.core_scenarios import END_EVENTS, HEARTBEAT_MS, running_attempt
 
 
 @pytest.mark.parametrize("how", ["expire", "release"])

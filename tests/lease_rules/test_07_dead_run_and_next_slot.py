@@ -3,8 +3,8 @@
 import pytest
 
 from tests.contract.store_driver import StoreDriver
-from tests.support.core_scenarios import takeover_times
 from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness.core_scenarios import takeover_times
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop"])

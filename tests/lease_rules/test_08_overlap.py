@@ -8,7 +8,7 @@ import pytest
 from tests.contract.store_driver import StoreDriver, ms, reported_run
 from tests.lease_rules.one_job import date_of
 from tests.support.harness import START_MS, Work, World, spec
-from tests.support.tiers import slow_except
+from tests.support.plugins.tiers import slow_except
 
 
 def test_newer_slot_is_refused_while_an_older_run_is_live(driver: StoreDriver) -> None:

@@ -10,7 +10,7 @@ from tests.contract.run_states import State, expired, in_states, live
 from tests.contract.store_driver import StoreDriver
 from tests.lease_rules.one_job import HEARTBEAT, HOUR, LEASE
 from tests.support.harness import Work
-from tests.support.runtime import RARELY, started
+from tests.support.schedulers.runtime import RARELY, started
 
 
 @in_states(live, expired)

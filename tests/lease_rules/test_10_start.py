@@ -5,9 +5,9 @@ import pytest
 from leaselib import At
 from leaselib._util.clock import from_ms
 from tests.lease_rules.one_job import HOUR, LEASE
-from tests.support.core_scenarios import LEASE_MS, TAKEOVER_BOUND_MS, create_dead_run, hourly, running_attempt
 from tests.support.harness import START_MS, Work, World, spec
-from tests.support.incidents import lost
+from tests.support.harness.core_scenarios import LEASE_MS, TAKEOVER_BOUND_MS, create_dead_run, hourly, running_attempt
+from tests.support.harness.incidents import lost
 
 # Unfinished runs
 

@@ -9,7 +9,8 @@ from leaselib import At
 from leaselib._jobs.config.options import job_options
 from tests.contract.store_driver import StoreDriver, reported_run
 from tests.lease_rules.one_job import HOUR, LEASE, OneJob, date_of
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request, spec
+from tests.support.harness.core_scenarios import (
     END_EVENTS,
     HEARTBEAT_MS,
     LEASE_MS,
@@ -18,7 +19,6 @@ from tests.support.core_scenarios import (
     running_attempt,
     takeover_times,
 )
-from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request, spec
 
 # A runner that cannot renew its lease
 

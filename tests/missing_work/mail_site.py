@@ -11,8 +11,8 @@ from leaselib import At, Scheduler
 from leaselib.cli import run_command
 from leaselib.integrations.prometheus import StoreCollector
 from leaselib.testing import Simulation
-from tests.support.dashboard import allow_all, fetch
-from tests.support.dashboards import dashboard
+from tests.support.operators.dashboard import allow_all, fetch
+from tests.support.operators.dashboards import dashboard
 
 MINUTE = timedelta(minutes=1)
 OUTAGE = "the mail server is down"

@@ -3,9 +3,9 @@
 from contextlib import contextmanager
 
 from leaselib._util.clock import to_ms
-from tests.support.frozen_clock import freeze_clock
+from tests.support.clocks.frozen_clock import freeze_clock
 from tests.support.harness import START_MS, World
-from tests.support.store_registry import ManualClock
+from tests.support.stores.store_registry import ManualClock
 
 HOUR_MS = 3_600_000
 REAL_TIMEOUT_S = 60

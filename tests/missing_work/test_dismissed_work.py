@@ -5,7 +5,7 @@ import pytest
 from leaselib import At, LeaselibError
 from tests.missing_work.minutely_site import FAILURE, Site
 from tests.missing_work.store_world import store_world
-from tests.support.store_registry import each_store
+from tests.support.stores.store_registry import each_store
 
 pytestmark = each_store("memory", others=pytest.mark.slow, variants=False)
 

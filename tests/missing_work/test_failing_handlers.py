@@ -12,7 +12,7 @@ from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.failing_handlers import find_failing_handlers, reported_tries
 from leaselib._util.clock import to_ms
 from tests.missing_work.mail_site import OUTAGE, mail_site
-from tests.support.dashboard import fetch, forms_for, submit_form
+from tests.support.operators.dashboard import fetch, forms_for, submit_form
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from leaselib.cli import run_command
 from tests.missing_work.minutely_site import CANCELLABLE, FAILURE, Site
 from tests.missing_work.store_world import store_world
 from tests.support.harness import Work
-from tests.support.store_registry import each_store
+from tests.support.stores.store_registry import each_store
 
 pytestmark = each_store("memory", others=pytest.mark.release, variants=False)
 

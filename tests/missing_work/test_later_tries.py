@@ -17,9 +17,9 @@ from leaselib.integrations.flask import Jobs
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import FakeContext, Simulation
 from tests.missing_work.reminder_site import JOB, MINUTE, Site, fail, is_finish, is_next_try
-from tests.support.store_registry import ManualClock
-from tests.support.stored_runs import state_of
-from tests.support.transfer import export, load
+from tests.support.operators.transfer import export, load
+from tests.support.records.stored_runs import state_of
+from tests.support.stores.store_registry import ManualClock
 
 
 @pytest.fixture

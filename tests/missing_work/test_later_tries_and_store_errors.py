@@ -9,7 +9,7 @@ from leaselib import StoreError
 from leaselib._leases.requests import GetJobStates, UpdateJobMetadata
 from leaselib._leases.store_errors import RejectionError
 from tests.missing_work.reminder_site import JOB, Site, fail, is_finish, is_next_try
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
 
 ERRORS = {
     "unreachable": lambda: StoreError("The store is unreachable.", transient=True),

@@ -7,7 +7,7 @@ import pytest
 from leaselib import At, Every, Schedule, Scheduler
 from leaselib._operations.selection import Selection
 from leaselib.testing import Simulation
-from tests.support.repairs import queue_missing
+from tests.support.operators.repairs import queue_missing
 
 HOUR = timedelta(hours=1)
 

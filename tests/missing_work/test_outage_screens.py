@@ -9,7 +9,7 @@ from leaselib._monitoring.reports import handlers, survey
 from leaselib._util import clock
 from leaselib.dashboard import _queries
 from tests.missing_work.mail_site import OUTAGE, mail_site
-from tests.support.dashboard import fetch, follow, forms_for, submit_form
+from tests.support.operators.dashboard import fetch, follow, forms_for, submit_form
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.reports import waiting_tries as screens
 from leaselib.dashboard._actions import tries as dashboard_actions
 from tests.missing_work.mail_site import MINUTE, OUTAGE, mail_site
-from tests.support.dashboard import fetch, submit_form
+from tests.support.operators.dashboard import fetch, submit_form
 from tests.support.waiting import until
 
 TYPO = "no such user"

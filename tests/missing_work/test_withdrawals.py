@@ -19,11 +19,11 @@ from leaselib._util.clock import from_ms
 from leaselib.integrations.flask import Jobs
 from tests.missing_work import reminder_site
 from tests.missing_work.store_world import store_world
-from tests.support.core_scenarios import fail_requests
 from tests.support.harness import Delivery, Work
-from tests.support.incidents import queue_reruns
-from tests.support.store_registry import each_store
-from tests.support.stored_runs import state_of
+from tests.support.harness.core_scenarios import fail_requests
+from tests.support.harness.incidents import queue_reruns
+from tests.support.records.stored_runs import state_of
+from tests.support.stores.store_registry import each_store
 
 FAILURE = Work(0, "OSError: no mail")
 SLOW_FAILURE = Work(300, "OSError: no mail")  # It ends before a heartbeat can report a cancellation.

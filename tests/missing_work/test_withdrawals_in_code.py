@@ -11,8 +11,8 @@ from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection
 from leaselib._operations.updates import update_job
 from leaselib.testing import Simulation
-from tests.support.repairs import queue_missing
-from tests.support.stored_runs import state_of
+from tests.support.operators.repairs import queue_missing
+from tests.support.records.stored_runs import state_of
 
 
 def put_in_doubt(store):

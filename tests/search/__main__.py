@@ -8,7 +8,7 @@ import contextlib
 import importlib
 import sys
 
-from tests.support import shell_variables
+from tests.support.plugins import shell_variables
 
 SUITES = ("deploys", "random_operations", "seeded_core", "stress", "workdays")
 

@@ -20,9 +20,9 @@ from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._util import clock
 from leaselib._util.patience import note_reply
 from leaselib.stores import Deadline
-from tests.support.job_records import START, Records
-from tests.support.scripted_records import outage
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
+from tests.support.records.job_records import START, Records
+from tests.support.records.scripted_records import outage
 
 HOUR_S = 3600
 FAILING_S = 180

@@ -8,8 +8,8 @@ import pytest
 from tests.search.mutation.bugs import BUGS
 from tests.search.mutation.detectors import installed
 from tests.search.random_operations.explorer import Walk
+from tests.support.plugins.tiers import release_except
 from tests.support.programs import PROJECT_ROOT
-from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

@@ -9,7 +9,7 @@ from importlib import import_module
 import pytest
 
 from leaselib import open_store
-from tests.support import store_registry
+from tests.support.stores import store_registry
 
 SERVERS = {"redis": "LEASELIB_TEST_REDIS_URL", "postgres": "LEASELIB_TEST_POSTGRES_URL"}
 
@@ -26,7 +26,7 @@ def server_url(name):
         return url
     if sys.platform == "win32":
         pytest.skip(f"The tests cannot start servers on Windows. Set {SERVERS[name]}.")
-    return import_module(f"tests.support.{name}_servers").session_url()
+    return import_module(f"tests.support.servers.{name}_servers").session_url()
 
 
 @pytest.fixture

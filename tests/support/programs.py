@@ -18,7 +18,7 @@ ROOT_SERVERS_FOLDER = Path("/var/cache/leaselib-test-servers")
 SYSTEM_FOLDERS = ["/usr/sbin", "/usr/local/sbin"]
 """Folders that hold servers on Debian but are not on an ordinary user's PATH."""
 
-_FROM_CONDA_FORGE = f"{shlex.quote(sys.executable)} -m tests.support.conda_forge"
+_FROM_CONDA_FORGE = f"{shlex.quote(sys.executable)} -m tests.support.servers.conda_forge"
 INSTALL_HINTS = {
     "redis-server": f"apt-get install redis-server, or {_FROM_CONDA_FORGE}",
     "valkey-server": f"{_FROM_CONDA_FORGE} --all",

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.plugins.skip_summary import NO_HISTORY
 from tests.support.programs import PROJECT_ROOT, require_program
-from tests.support.skip_summary import NO_HISTORY
-from tests.support.store_registry import at_session_end
+from tests.support.stores.store_registry import at_session_end
 
 FIRST_RELEASE = "e676e59"
 SECOND_RELEASE = "a793046"

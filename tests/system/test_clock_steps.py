@@ -8,9 +8,9 @@ import time
 import psutil
 import pytest
 
-from tests.support.clock_shim import SteppedClock
+from tests.support.clocks.clock_shim import SteppedClock
 from tests.support.cluster import LEASE_S, SLACK_S, assert_all_started, assert_started_once, due_in, slots_between
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.programs import PROJECT_ROOT
 from tests.system.clock_step_program import SCENARIOS
 

@@ -10,11 +10,11 @@ import pytest
 from leaselib import At, Cron, Scheduler
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import to_ms
-from tests.support.browser import PHONE, expect, launch_browser, open_page, serve_dashboard
-from tests.support.dashboard import allow_all
-from tests.support.fast_polling import override_timing
-from tests.support.job_records import Records
-from tests.support.machine_zone import machine_zone
+from tests.support.clocks.machine_zone import machine_zone
+from tests.support.operators.browser import PHONE, expect, launch_browser, open_page, serve_dashboard
+from tests.support.operators.dashboard import allow_all
+from tests.support.records.job_records import Records
+from tests.support.schedulers.fast_polling import override_timing
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

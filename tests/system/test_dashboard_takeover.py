@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.browser import expect, launch_browser, open_page, serve_dashboard
 from tests.support.cluster import due_in
+from tests.support.operators.browser import expect, launch_browser, open_page, serve_dashboard
 
 pytestmark = [pytest.mark.system, pytest.mark.release]
 

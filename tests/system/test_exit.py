@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.cluster import CLUSTER_STORES, Cluster, due_in, has_exited, slots_between
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

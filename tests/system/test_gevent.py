@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from leaselib import SQLiteStore
-from tests.support import postgres_servers
+from tests.support.servers import postgres_servers
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -10,7 +10,7 @@ import pytest
 
 from leaselib import Aborted, ConfigurationError, Every, Scheduler
 from tests.support.cluster import Recorder, once_in
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.cluster import HEARTBEAT_S, LONG_LEASE_S, SLACK_S, due_in
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 
 pytestmark = pytest.mark.system
 

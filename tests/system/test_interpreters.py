@@ -25,7 +25,7 @@ assert started.wait(20)
 """
 INHERITED_CONTEXT = """
 import contextvars
-from tests.support.deprecations import raise_warnings
+from tests.support.plugins.deprecations import raise_warnings
 
 raise_warnings()
 user = contextvars.ContextVar("user", default="nobody")

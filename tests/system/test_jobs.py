@@ -7,7 +7,7 @@ import pytest
 from leaselib import ConfigurationError, Every
 from leaselib._util.clock import to_ms
 from tests.support.cluster import SLACK_S, once_in, wall_ms
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.programs import PROJECT_ROOT
-from tests.support.proxy import Proxy
+from tests.support.servers.proxy import Proxy
 
 pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(300)]
 

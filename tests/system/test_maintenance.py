@@ -9,8 +9,8 @@ import redis
 from leaselib import Every, Scheduler, StoreError, open_store
 from leaselib.cli import main
 from tests.docs import pages
-from tests.support.postgres_servers import majors, postgres_server
-from tests.support.redis_servers import RedisServer
+from tests.support.servers.postgres_servers import majors, postgres_server
+from tests.support.servers.redis_servers import RedisServer
 from tests.support.waiting import until
 from tests.system.backups.procedures import switch_stores
 

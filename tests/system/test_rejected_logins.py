@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import Scheduler
 from tests.support.cluster import Recorder
-from tests.support.postgres_servers import postgres_server
-from tests.support.redis_servers import RedisCluster, RedisServer
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.servers.redis_servers import RedisCluster, RedisServer
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import Scheduler
-from tests.support.ports import free_port
+from tests.support.hosts.web import Project
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import Project
 
 APPLICATION = """
 import pathlib

@@ -16,9 +16,9 @@ from leaselib._jobs.fleet.marks import KEPT_MARKS, Mark, lost_marks
 from leaselib._leases.requests import Ping
 from leaselib.cli import main
 from tests.support.harness import World, spec
-from tests.support.postgres_servers import postgres_server
-from tests.support.proxy import Proxy
-from tests.support.redis_servers import RedisServer, replica_of
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.servers.proxy import Proxy
+from tests.support.servers.redis_servers import RedisServer, replica_of
 from tests.support.waiting import until
 
 system = pytest.mark.system

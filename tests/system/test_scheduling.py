@@ -15,7 +15,7 @@ from tests.support.cluster import (
     slots_between,
     wall_ms,
 )
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 
 pytestmark = pytest.mark.system
 

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from tests.support.cluster import has_exited
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
 from tests.support.waiting import until
 from tests.system.scripts import Outcome, run_script, running_script, stored_runs
 

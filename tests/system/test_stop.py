@@ -11,7 +11,7 @@ from leaselib._jobs.config.options import default_workers
 from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import Heartbeat
 from tests.support.cluster import HEARTBEAT_S, OPTIONS, SLACK_S, intercept_requests, once_in
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.cluster import HEARTBEAT_S, LEASE_S, LONG_LEASE_S, SLACK_S, TAKEOVER_S, due_at, due_in, wall_ms
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 
 pytestmark = pytest.mark.system
 

@@ -16,11 +16,11 @@ import tenacity
 
 from leaselib import At, open_store
 from tests.docs import pages
-from tests.support.dashboard import hidden_fields
-from tests.support.ports import free_port
+from tests.support.hosts.web import Project, responds
+from tests.support.operators.dashboard import hidden_fields
 from tests.support.programs import PROJECT_ROOT, require_program
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import Project, responds
 from tests.system.server_commands import apache_config
 
 pytestmark = [pytest.mark.system, pytest.mark.release]

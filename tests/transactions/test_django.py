@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import nested, postgres_servers, redis_servers
-from tests.support.tiers import release_except
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.plugins import nested
+from tests.support.plugins.tiers import release_except
+from tests.support.servers import postgres_servers, redis_servers
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -26,9 +26,9 @@ from leaselib import At, ConfigurationError, Scheduler, StoreError, open_store
 from leaselib._system.hosts import flask_sessions, web_requests
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import FakeContext, Simulation
-from tests.support.postgres_servers import postgres_server
-from tests.support.redis_servers import RedisServer
-from tests.support.typed_arguments import TYPED
+from tests.support.records.typed_arguments import TYPED
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.servers.redis_servers import RedisServer
 from tests.support.waiting import until
 
 TOMORROW = At(datetime.now(UTC) + timedelta(days=1))

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._operations.manual_runs import registration
 from leaselib.cli import _output, main
-from tests.support.cli import CommandResult, SampleDatabase
+from tests.support.operators.cli import CommandResult, SampleDatabase
 
 
 @pytest.fixture

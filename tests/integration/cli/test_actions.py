@@ -14,8 +14,8 @@ from leaselib import (
 )
 from leaselib.stores import default_actor
 from leaselib.stores.postgres._schema import grants_sql
-from tests.support import postgres_servers, redis_servers
-from tests.support.cli import HOSTILE_TEXT, TerminalInput, assert_no_control_characters
+from tests.support.operators.cli import HOSTILE_TEXT, TerminalInput, assert_no_control_characters
+from tests.support.servers import postgres_servers, redis_servers
 
 
 def test_timed_pause_prints_local_and_utc_end(cli, db):

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib import At
 from leaselib.cli import _pages
-from tests.support.stored_runs import run
+from tests.support.records.stored_runs import run
 
 
 @pytest.mark.parametrize("state", [[], ["--failed"]])

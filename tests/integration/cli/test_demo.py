@@ -11,7 +11,7 @@ import pytest
 
 from leaselib.cli._demo.checks import RUNNERS
 from tests.integration.cli.terminal import TerminalProcess, terminal_environment
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.processes import has_exited
 from tests.support.waiting import until
 

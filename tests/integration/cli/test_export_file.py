@@ -9,7 +9,7 @@ from leaselib import At, MemoryStore
 from leaselib._leases.records import epoch_ms
 from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.items import Header
-from tests.support.transfer import export
+from tests.support.operators.transfer import export
 
 
 @pytest.fixture

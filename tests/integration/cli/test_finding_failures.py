@@ -6,8 +6,8 @@ import pytest
 
 from leaselib import Every, Scheduler
 from leaselib._util.formatting import format_time
-from tests.support.cli import HOSTILE_TEXT, assert_no_control_characters
-from tests.support.fast_polling import override_timing
+from tests.support.operators.cli import HOSTILE_TEXT, assert_no_control_characters
+from tests.support.schedulers.fast_polling import override_timing
 from tests.support.waiting import until
 
 

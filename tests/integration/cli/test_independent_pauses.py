@@ -9,10 +9,10 @@ from prometheus_client import CollectorRegistry
 from leaselib import At, Every
 from leaselib.cli import run_command
 from leaselib.integrations.prometheus import StoreCollector
-from tests.support.cli import CommandResult
-from tests.support.dashboard import forms_for
-from tests.support.dashboard_site import running_site
-from tests.support.interruptions import cut_off
+from tests.support.operators.cli import CommandResult
+from tests.support.operators.dashboard import forms_for
+from tests.support.operators.dashboard_site import running_site
+from tests.support.operators.interruptions import cut_off
 
 WORDS = {"own": ["digest"], "handler": ["--handler", "mail"], "all": ["--yes"]}
 WARNINGS = {"own": "stay paused: 'digest'", "handler": "--handler=mail", "all": "pause of all jobs"}

@@ -4,8 +4,8 @@ import pytest
 
 from leaselib import At
 from leaselib.cli import run_command
-from tests.support.dashboard import SampleStore
-from tests.support.dashboard_site import running_site
+from tests.support.operators.dashboard import SampleStore
+from tests.support.operators.dashboard_site import running_site
 
 SECRET = "reset-token-42"
 

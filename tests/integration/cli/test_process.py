@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cli.terminal import LEASELIB, TIMEOUT_S, TerminalProcess, terminal_environment
-from tests.support.cli import lines_wider_than
+from tests.support.operators.cli import lines_wider_than
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 CYAN = "\x1b[36m"

@@ -12,7 +12,7 @@ from leaselib import (
 )
 from leaselib._operations.manual_runs.dead_runs import current_follower
 from tests.support.cluster import CLUSTER_STORES
-from tests.support.fast_polling import override_timing
+from tests.support.schedulers.fast_polling import override_timing
 from tests.support.waiting import until
 
 SERVER_MARKS = [pytest.mark.system, pytest.mark.release]

@@ -8,9 +8,9 @@ from leaselib._operations.manual_runs import registration
 from leaselib._operations.manual_runs.registration import FIRST_REPORT_DELAY_MS
 from leaselib._util import clock
 from leaselib.dashboard import dashboard
-from tests.support.dashboard import allow_all, fetch, hidden_fields
-from tests.support.fast_polling import override_timing
-from tests.support.runtime import RARELY
+from tests.support.operators.dashboard import allow_all, fetch, hidden_fields
+from tests.support.schedulers.fast_polling import override_timing
+from tests.support.schedulers.runtime import RARELY
 from tests.support.waiting import until
 
 

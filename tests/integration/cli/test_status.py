@@ -8,9 +8,9 @@ import pytest
 
 from leaselib._util.clock import SystemClock
 from leaselib._util.formatting import escape, format_iso
-from tests.support.cli import HOSTILE_TEXT, assert_no_control_characters
-from tests.support.deadlines import deadline
-from tests.support.instance_info import report_progress
+from tests.support.operators.cli import HOSTILE_TEXT, assert_no_control_characters
+from tests.support.plugins.deadlines import deadline
+from tests.support.records.instance_info import report_progress
 
 HOUR = 3600
 JOBS = {"sync": "every 5 min"}

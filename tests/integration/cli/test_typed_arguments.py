@@ -3,7 +3,7 @@
 import json
 
 from leaselib import Every
-from tests.support.typed_arguments import AS_JSON, TYPED
+from tests.support.records.typed_arguments import AS_JSON, TYPED
 
 
 def test_status_shows_the_values_as_text(db, cli):

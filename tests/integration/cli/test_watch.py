@@ -12,7 +12,7 @@ from leaselib.cli._commands.watch import fit_to_screen
 from leaselib.cli._parser import parse_arguments
 from leaselib.cli._rendering import changes as changes_module
 from leaselib.cli._store import read_snapshot
-from tests.support.cli import HOSTILE_TEXT
+from tests.support.operators.cli import HOSTILE_TEXT
 
 
 def test_pipe_gets_one_table_or_json_for_each_poll(cli, db):

@@ -9,9 +9,9 @@ from leaselib import (
     Scheduler,
     SQLiteStore,
 )
-from tests.support.dashboard import SampleStore
-from tests.support.dashboard_site import running_site
-from tests.support.fast_polling import override_timing
+from tests.support.operators.dashboard import SampleStore
+from tests.support.operators.dashboard_site import running_site
+from tests.support.schedulers.fast_polling import override_timing
 from tests.support.waiting import until
 
 

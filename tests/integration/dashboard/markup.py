@@ -2,7 +2,7 @@
 
 import re
 
-from tests.support.dashboard import PageParser
+from tests.support.operators.dashboard import PageParser
 
 HOSTILE_MARKUP = "</td><script>alert(1)</script><img src=x onerror='alert(2)'>\"'&amp;"
 CONTROL_CHARACTERS = "\x1b[2J\u202e\x00\x9b31m"

@@ -17,8 +17,8 @@ from leaselib import (
     Scheduler,
     open_store,
 )
-from tests.support.browser import launch_browser, serve_dashboard
-from tests.support.dashboard import allow_all
+from tests.support.operators.browser import launch_browser, serve_dashboard
+from tests.support.operators.dashboard import allow_all
 from tests.support.programs import PROJECT_ROOT
 from tests.support.waiting import until
 

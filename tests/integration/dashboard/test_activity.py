@@ -15,8 +15,8 @@ from leaselib._util.clock import to_ms
 from leaselib.cli import main
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._addresses import HANDLER_ROUTES
-from tests.support.browser import DESKTOP, PHONE, launch_browser, serve_dashboard
-from tests.support.dashboard import allow_all, fetch
+from tests.support.operators.browser import DESKTOP, PHONE, launch_browser, serve_dashboard
+from tests.support.operators.dashboard import allow_all, fetch
 from tests.support.waiting import until
 
 BINS_BELOW_260_MS = [0] * 32

@@ -8,7 +8,7 @@ from leaselib._leases.formats.audit import ActionRecord
 from leaselib._operations import audit_log
 from leaselib.cli import run_command
 from leaselib.cli._commands import audit
-from tests.support.job_records import HOUR
+from tests.support.records.job_records import HOUR
 
 ACTIONS = {
     "dashboard": lambda site: site.submit(site.open("/job?name=later"), "delete", why="spam"),

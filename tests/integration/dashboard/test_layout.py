@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 import pytest
 
 from leaselib import At
-from tests.support.browser import PHONE, expect, launch_browser, open_page, serve_dashboard
-from tests.support.dashboard import allow_all
-from tests.support.job_records import Records
+from tests.support.operators.browser import PHONE, expect, launch_browser, open_page, serve_dashboard
+from tests.support.operators.dashboard import allow_all
+from tests.support.records.job_records import Records
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 HANDLER = "shop.send_order_confirmation"

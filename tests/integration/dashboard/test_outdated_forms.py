@@ -5,9 +5,9 @@ import pytest
 from leaselib import At, Every
 from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms
-from tests.support.dashboard import all_fields, forms_for
-from tests.support.job_records import HOUR, START, Records
-from tests.support.repairs import queue_missing
+from tests.support.operators.dashboard import all_fields, forms_for
+from tests.support.operators.repairs import queue_missing
+from tests.support.records.job_records import HOUR, START, Records
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ from leaselib import At, Every
 from leaselib._jobs.pauses.entries import UNFINISHED
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
-from tests.support.dashboard import fetch, forms_for, submit_form
-from tests.support.dashboards import dashboard
-from tests.support.interruptions import cut_off
+from tests.support.operators.dashboard import fetch, forms_for, submit_form
+from tests.support.operators.dashboards import dashboard
+from tests.support.operators.interruptions import cut_off
 
 PAGES = ["/", "/?filter=all", "/job?name=bill", "/handlers", "/upcoming", "/failures", "/instances", "/store", "/audit"]
 MAIL = "/job?name=mail:1"

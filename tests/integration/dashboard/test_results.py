@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import At, Every
 from leaselib.dashboard._views.job_forms import JobForms
-from tests.support.dashboard import forms_for
-from tests.support.job_records import HOUR
+from tests.support.operators.dashboard import forms_for
+from tests.support.records.job_records import HOUR
 
 
 def follow_link_back(site, page):

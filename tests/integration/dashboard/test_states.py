@@ -19,11 +19,11 @@ from leaselib._operations.selection import Selection
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.dashboard._addresses import HANDLER_ROUTES
-from tests.support.dashboard import Response, allow_all, fetch, submit_form
-from tests.support.dashboard_site import running_site
-from tests.support.dashboards import dashboard
-from tests.support.job_records import HOUR, START, Records
-from tests.support.repairs import queue_missing
+from tests.support.operators.dashboard import Response, allow_all, fetch, submit_form
+from tests.support.operators.dashboard_site import running_site
+from tests.support.operators.dashboards import dashboard
+from tests.support.operators.repairs import queue_missing
+from tests.support.records.job_records import HOUR, START, Records
 
 
 class Shop(Records):

@@ -10,10 +10,10 @@ import pytest
 from leaselib import At, Every
 from leaselib._util import timeparse
 from leaselib.dashboard._zones import _CURRENT_NAMES
-from tests.support.dashboard import all_fields, follow, forms_for
-from tests.support.dashboard_site import running_site
-from tests.support.job_records import HOUR, START
-from tests.support.machine_zone import machine_zone
+from tests.support.clocks.machine_zone import machine_zone
+from tests.support.operators.dashboard import all_fields, follow, forms_for
+from tests.support.operators.dashboard_site import running_site
+from tests.support.records.job_records import HOUR, START
 
 pytestmark = pytest.mark.slow
 

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._pages import ROUTES
-from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.operators.dashboard import allow_all, fetch, hidden_fields
 
 
 def deny_only_viewing(environ, action, job):

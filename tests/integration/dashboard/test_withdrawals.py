@@ -7,9 +7,9 @@ import pytest
 from leaselib import At
 from leaselib.cli._commands import audit
 from leaselib.cli._rendering.describe import describe_job
-from tests.support.dashboard import SampleStore, allow_all, fetch, forms_for
-from tests.support.dashboards import dashboard
-from tests.support.job_records import Records
+from tests.support.operators.dashboard import SampleStore, allow_all, fetch, forms_for
+from tests.support.operators.dashboards import dashboard
+from tests.support.records.job_records import Records
 
 PAGE = "/job?name=once"
 

@@ -7,9 +7,9 @@ import pytest
 
 from leaselib import At, open_store
 from tests.docs import pages
-from tests.support.postgres_servers import postgres_server
-from tests.support.tiers import release_except
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.plugins.tiers import release_except
+from tests.support.servers.postgres_servers import postgres_server
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

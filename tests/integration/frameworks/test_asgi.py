@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.ports import free_port
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.servers.ports import free_port
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -10,10 +10,10 @@ import pytest
 
 from leaselib.cli import COMMANDS
 from leaselib.integrations._worker_log import worker_log
-from tests.support.ports import free_port
-from tests.support.tiers import release_except
+from tests.support.hosts.web import Project
+from tests.support.plugins.tiers import release_except
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import Project
 
 TIME = r"[\d-]+ [\d:,]+"
 DJANGO_SETTINGS = """

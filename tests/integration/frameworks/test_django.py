@@ -8,12 +8,13 @@ import django
 import pytest
 
 from leaselib import open_store
-from tests.support import nested, postgres_servers
-from tests.support.browser import expect, launch_browser, open_page
-from tests.support.ports import free_port
-from tests.support.tiers import release_except
+from tests.support.hosts.web import Project, responds
+from tests.support.operators.browser import expect, launch_browser, open_page
+from tests.support.plugins import nested
+from tests.support.plugins.tiers import release_except
+from tests.support.servers import postgres_servers
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import Project, responds
 
 pytestmark = pytest.mark.system
 

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from tests.support.postgres_servers import postgres_server
-from tests.support.redis_servers import RedisServer
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.servers.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.web import Project
+from tests.support.hosts.web import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.web import Project
+from tests.support.hosts.web import Project
 
 PRINT_REPORTED_SETTINGS = """
 import django

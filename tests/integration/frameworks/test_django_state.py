@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.support.redis_servers import RedisServer
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.servers.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.ports import free_port
+from tests.support.hosts.web import Project
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import nested
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.plugins import nested
 
 
 @pytest.mark.system

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.support.example_projects import DjangoExample, FlaskExample
+from tests.support.hosts.example_projects import DjangoExample, FlaskExample
 
 pytestmark = pytest.mark.system
 

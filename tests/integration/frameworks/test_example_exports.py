@@ -7,11 +7,11 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.support.browser import expect, launch_browser, open_page
-from tests.support.example_projects import DjangoExample, FlaskExample
-from tests.support.tiers import release_except
+from tests.support.hosts.example_projects import DjangoExample, FlaskExample
+from tests.support.hosts.web import responds
+from tests.support.operators.browser import expect, launch_browser, open_page
+from tests.support.plugins.tiers import release_except
 from tests.support.waiting import until
-from tests.support.web import responds
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -16,11 +16,11 @@ import pytest
 from leaselib import At, Scheduler
 from leaselib.testing import Simulation
 from tests.docs import pages
-from tests.support.example_projects import DjangoExample, FlaskExample
-from tests.support.mail import smtp_server
-from tests.support.tiers import release_except
+from tests.support.hosts.example_projects import DjangoExample, FlaskExample
+from tests.support.hosts.web import responds
+from tests.support.plugins.tiers import release_except
+from tests.support.servers.mail import smtp_server
 from tests.support.waiting import until
-from tests.support.web import responds
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

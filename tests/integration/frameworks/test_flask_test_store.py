@@ -10,7 +10,7 @@ from flask import Flask
 from leaselib import ConfigurationError, MemoryStore, SQLiteStore
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
-from tests.support.web import Project
+from tests.support.hosts.web import Project
 
 
 @pytest.fixture(autouse=True)

@@ -11,10 +11,10 @@ from flask import Flask
 from leaselib import At, SQLiteStore
 from leaselib.cli import main
 from leaselib.integrations.flask import Jobs
-from tests.support.claims import win
-from tests.support.ports import free_port
+from tests.support.hosts.web import Project
+from tests.support.servers.ports import free_port
+from tests.support.stores.claims import win
 from tests.support.waiting import until
-from tests.support.web import Project
 
 STRANDED = "still has waiting stored jobs"
 SECOND_SCHEDULER = """

@@ -14,8 +14,8 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from leaselib import At, Scheduler
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import Simulation
-from tests.support.runtime import RARELY, run_once
-from tests.support.undecodable import ESCAPED_NAME, FAILING_HANDLERS, NAME
+from tests.support.records.undecodable import ESCAPED_NAME, FAILING_HANDLERS, NAME
+from tests.support.schedulers.runtime import RARELY, run_once
 from tests.support.waiting import until
 
 

@@ -7,9 +7,9 @@ from contextlib import suppress
 import pytest
 
 from leaselib.stores._pool import MAX_IDLE_CONNECTIONS
-from tests.support.production import JOBS, SETUPS, WORKERS, deploy
+from tests.support.hosts.production import JOBS, SETUPS, WORKERS, deploy
+from tests.support.plugins.tiers import release_except
 from tests.support.releases import extract_release
-from tests.support.tiers import release_except
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]

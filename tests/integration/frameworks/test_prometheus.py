@@ -34,13 +34,13 @@ from leaselib.integrations import _event_metrics
 from leaselib.integrations.flask import Jobs
 from leaselib.integrations.prometheus import StoreCollector, observe
 from leaselib.testing import FakeContext, Simulation
-from tests.support.instance_info import register_instance
-from tests.support.job_records import START, Records
-from tests.support.ports import free_port
+from tests.support.hosts.web import Project
 from tests.support.programs import PROJECT_ROOT, require_program
-from tests.support.undecodable import ESCAPED_NAME, NAME
+from tests.support.records.instance_info import register_instance
+from tests.support.records.job_records import START, Records
+from tests.support.records.undecodable import ESCAPED_NAME, NAME
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import Project
 
 ALERT_RULES = Path(integrations.__file__).with_name("prometheus_alerts.yml")
 GRAFANA_DASHBOARD = Path(integrations.__file__).with_name("grafana_board.json")

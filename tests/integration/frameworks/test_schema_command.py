@@ -5,8 +5,8 @@ import re
 import pytest
 
 from tests.docs import pages
-from tests.support.postgres_servers import postgres_server
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.servers.postgres_servers import postgres_server
 
 STORE = """
 from leaselib import PostgresStore

@@ -11,8 +11,8 @@ from sqlalchemy import text
 from leaselib import Scheduler
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
-from tests.support.postgres_servers import postgres_server
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.servers.postgres_servers import postgres_server
 
 
 @pytest.fixture(params=["dead connection", "teardown function"])

@@ -7,8 +7,8 @@ import psycopg
 import pytest
 
 from leaselib import PostgresStore
-from tests.support.postgres_servers import postgres_server
-from tests.support.proxy import Proxy
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.servers.proxy import Proxy
 
 
 @pytest.fixture(scope="module")

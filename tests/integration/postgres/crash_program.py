@@ -14,7 +14,7 @@ from contextlib import closing
 import psycopg
 
 from leaselib import PostgresStore, StoreError
-from tests.support.sql_stores import MS, current_slot
+from tests.support.stores.sql_stores import MS, current_slot
 
 JOBS = [f"job{number}" for number in range(10)]
 RUNS_PER_JOB = 10

@@ -25,8 +25,8 @@ from leaselib._leases.requests import (
 )
 from leaselib._util.clock import to_ms
 from leaselib.stores._connection import Deadline, NotInitializedError
-from tests.support.postgres_servers import majors, postgres_server
-from tests.support.sql_stores import (
+from tests.support.servers.postgres_servers import majors, postgres_server
+from tests.support.stores.sql_stores import (
     MS,
     claim_request,
     current_slot,

@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import StoreError
 from leaselib._util import threads
-from tests.support.resolver import fake_resolver
-from tests.support.sql_stores import (
+from tests.support.servers.resolver import fake_resolver
+from tests.support.stores.sql_stores import (
     raises_transient,
 )
 

@@ -9,7 +9,7 @@ import pytest
 from leaselib import PostgresStore
 from leaselib.cli import main
 from leaselib.stores.postgres import grants_sql
-from tests.support.postgres_servers import majors, postgres_server
+from tests.support.servers.postgres_servers import majors, postgres_server
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -11,9 +11,9 @@ import tenacity
 
 from leaselib import Every, Scheduler, StoreError
 from leaselib._leases.requests import Purge
-from tests.support.deadlines import deadline
-from tests.support.postgres_servers import pgbouncer, postgres_server
-from tests.support.sql_stores import (
+from tests.support.plugins.deadlines import deadline
+from tests.support.servers.postgres_servers import pgbouncer, postgres_server
+from tests.support.stores.sql_stores import (
     MS,
     background_load,
     current_slot,

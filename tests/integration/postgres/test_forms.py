@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import Every
 from leaselib.dashboard import dashboard
-from tests.support.dashboard import allow_all, fetch, hidden_fields
-from tests.support.postgres_servers import pgbouncer
+from tests.support.operators.dashboard import allow_all, fetch, hidden_fields
+from tests.support.servers.postgres_servers import pgbouncer
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

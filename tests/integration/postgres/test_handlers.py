@@ -8,8 +8,8 @@ import sqlalchemy
 from sqlalchemy.orm import Session
 
 from leaselib import ConfigurationError, StoreError
-from tests.support.orm import transaction
-from tests.support.sql_stores import (
+from tests.support.hosts.orm import transaction
+from tests.support.stores.sql_stores import (
     raises_permanent,
     run_once,
 )

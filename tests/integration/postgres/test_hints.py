@@ -13,9 +13,9 @@ from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
 from leaselib.stores._connection import Deadline
 from leaselib.stores.postgres._session import Session
-from tests.support.hints import dedicated_worker, enqueue_in_request, web_process
-from tests.support.postgres_servers import pgbouncer
-from tests.support.proxy import Proxy
+from tests.support.schedulers.hints import dedicated_worker, enqueue_in_request, web_process
+from tests.support.servers.postgres_servers import pgbouncer
+from tests.support.servers.proxy import Proxy
 from tests.support.waiting import until
 
 LISTENERS = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"

@@ -20,10 +20,10 @@ from leaselib._leases.store_errors import RejectionError
 from leaselib.cli import main
 from leaselib.stores import ERROR, OK, WARNING
 from leaselib.stores.postgres import grants_sql
-from tests.support.ports import free_port
-from tests.support.postgres_servers import postgres_server
+from tests.support.servers.ports import free_port
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.stores.wrapped_connections import wrap_connections
 from tests.support.waiting import until
-from tests.support.wrapped_connections import wrap_connections
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

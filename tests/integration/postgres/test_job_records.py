@@ -19,7 +19,7 @@ from leaselib._leases.requests import (
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION
 from leaselib.stores.postgres._codec import encode_batch
-from tests.support.sql_stores import (
+from tests.support.stores.sql_stores import (
     MS,
     claim_request,
     current_slot,

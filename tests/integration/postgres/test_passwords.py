@@ -6,8 +6,8 @@ import psycopg
 import pytest
 
 from leaselib import ConfigurationError, PostgresStore, StoreError
-from tests.support.sql_stores import raises_transient
-from tests.support.stack_variables import SECRET, variables_leaked_by
+from tests.support.hosts.stack_variables import SECRET, variables_leaked_by
+from tests.support.stores.sql_stores import raises_transient
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

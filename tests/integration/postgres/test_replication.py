@@ -11,10 +11,10 @@ import pytest
 from leaselib import Every, Scheduler, StoreError
 from leaselib.stores.postgres import schema_sql
 from tests.docs import pages
-from tests.support.deadlines import deadline
-from tests.support.postgres_schemas import run_released_script
-from tests.support.postgres_servers import postgres_server
-from tests.support.sql_stores import (
+from tests.support.plugins.deadlines import deadline
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.stores.postgres_schemas import run_released_script
+from tests.support.stores.sql_stores import (
     MS,
     background_load,
     current_slot,

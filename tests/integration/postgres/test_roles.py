@@ -4,7 +4,7 @@ import psycopg
 import pytest
 
 from leaselib import StoreError
-from tests.support.postgres_servers import pgbouncer
+from tests.support.servers.postgres_servers import pgbouncer
 
 pytestmark = pytest.mark.system
 

@@ -9,10 +9,10 @@ import pytest
 
 from leaselib.cli import main
 from leaselib.stores.postgres import VERSION, grants_sql, schema_sql
-from tests.support.claims import assert_read_only
-from tests.support.postgres_schemas import describe_schema, run_released_script
-from tests.support.postgres_servers import pgbouncer
-from tests.support.sql_stores import (
+from tests.support.servers.postgres_servers import pgbouncer
+from tests.support.stores.claims import assert_read_only
+from tests.support.stores.postgres_schemas import describe_schema, run_released_script
+from tests.support.stores.sql_stores import (
     in_threads,
     raises_permanent,
     start_run,

@@ -14,8 +14,9 @@ from leaselib import Every, Scheduler
 from leaselib._leases.requests import Heartbeat
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import grants_sql
-from tests.support.postgres_servers import pgbouncer
-from tests.support.sql_stores import (
+from tests.support.plugins.tiers import release_except
+from tests.support.servers.postgres_servers import pgbouncer
+from tests.support.stores.sql_stores import (
     MS,
     RARELY,
     background_load,
@@ -26,7 +27,6 @@ from tests.support.sql_stores import (
     start_run,
     wait_for_increase,
 )
-from tests.support.tiers import release_except
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]

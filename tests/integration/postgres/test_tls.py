@@ -7,8 +7,8 @@ from contextlib import contextmanager
 import pytest
 
 from leaselib.stores.postgres._errors import connect_error, store_error
-from tests.support.postgres_servers import postgres_server
-from tests.support.sql_stores import raises_permanent, raises_transient
+from tests.support.servers.postgres_servers import postgres_server
+from tests.support.stores.sql_stores import raises_permanent, raises_transient
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

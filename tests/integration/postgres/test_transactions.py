@@ -19,9 +19,9 @@ from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION, grants_sql
 from leaselib.stores.postgres._codec import encode_batch
 from tests.integration.postgres import crash_program
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.programs import PROJECT_ROOT
-from tests.support.sql_stores import (
+from tests.support.stores.sql_stores import (
     MS,
     claim_request,
     raises_transient,

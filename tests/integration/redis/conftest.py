@@ -5,9 +5,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from leaselib.stores.redis import RedisStore
-from tests.support.proxy import Proxy
-from tests.support.redis_servers import ALL_LABELS, RedisCluster, RedisServer, program, replica_of
-from tests.support.resolver import fake_resolver
+from tests.support.servers.proxy import Proxy
+from tests.support.servers.redis_servers import ALL_LABELS, RedisCluster, RedisServer, program, replica_of
+from tests.support.servers.resolver import fake_resolver
 
 
 @pytest.fixture(params=ALL_LABELS)

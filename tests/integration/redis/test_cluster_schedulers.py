@@ -8,9 +8,9 @@ import pytest
 
 from leaselib import Scheduler
 from tests.integration.redis.redis_schedulers import EventLog, ticking_schedulers
-from tests.support.claims import win
-from tests.support.deadlines import deadline
-from tests.support.redis_data import (
+from tests.support.plugins.deadlines import deadline
+from tests.support.stores.claims import win
+from tests.support.stores.redis_data import (
     EPOCH_KEY,
     job_on,
     runs_key,

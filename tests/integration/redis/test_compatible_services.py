@@ -5,10 +5,10 @@ import re
 import pytest
 
 from leaselib import StoreError
-from tests.support.claims import claim, due, win
-from tests.support.redis_data import assert_permanent, current_second, exercise_store, runs_key
-from tests.support.redis_servers import ALL_LABELS, RedisCluster, RedisServer, program
-from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
+from tests.support.servers.redis_servers import ALL_LABELS, RedisCluster, RedisServer, program
+from tests.support.servers.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
+from tests.support.stores.claims import claim, due, win
+from tests.support.stores.redis_data import assert_permanent, current_second, exercise_store, runs_key
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

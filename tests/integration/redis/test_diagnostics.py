@@ -11,8 +11,8 @@ from leaselib.stores._finding import ERROR, OK, WARNING
 from leaselib.stores.redis import _diagnostics
 from leaselib.stores.redis._config import parse_config
 from leaselib.stores.redis._errors import ACL_RULES
-from tests.support.redis_data import create_user, put_due_job
-from tests.support.redis_servers import RedisCluster, RedisServer, replica_of
+from tests.support.servers.redis_servers import RedisCluster, RedisServer, replica_of
+from tests.support.stores.redis_data import create_user, put_due_job
 
 pytestmark = pytest.mark.system
 SAFE_SETTINGS = {

@@ -12,10 +12,10 @@ from redis.connection import URL_QUERY_ARGUMENT_PARSERS
 from leaselib import ConfigurationError, RedisStore
 from leaselib.stores.redis import _driver_options
 from leaselib.stores.redis._config import parse_config
-from tests.support.claims import assert_transient
-from tests.support.proxy import Proxy
-from tests.support.redis_data import assert_permanent, create_user, exercise_store
-from tests.support.redis_servers import sentinel
+from tests.support.servers.proxy import Proxy
+from tests.support.servers.redis_servers import sentinel
+from tests.support.stores.claims import assert_transient
+from tests.support.stores.redis_data import assert_permanent, create_user, exercise_store
 
 pytestmark = pytest.mark.system
 

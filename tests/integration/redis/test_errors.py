@@ -4,8 +4,8 @@ import pytest
 import redis
 
 from leaselib.stores.redis._errors import to_store_error
-from tests.support.ports import free_port
-from tests.support.redis_data import PUBLISHED_ACL, assert_permanent
+from tests.support.servers.ports import free_port
+from tests.support.stores.redis_data import PUBLISHED_ACL, assert_permanent
 
 pytestmark = pytest.mark.system
 

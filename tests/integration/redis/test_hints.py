@@ -10,9 +10,9 @@ from leaselib._leases.formats.hints import Hint
 from leaselib.stores import _hints
 from leaselib.stores.redis._errors import ACL_RULES
 from leaselib.stores.redis._hints import HINT_ACL_RULES
-from tests.support.hints import RARE_POLLS, dedicated_worker, enqueue_in_request, web_process
-from tests.support.redis_data import create_user
-from tests.support.redis_servers import knows_replica, replica_of, sentinel
+from tests.support.schedulers.hints import RARE_POLLS, dedicated_worker, enqueue_in_request, web_process
+from tests.support.servers.redis_servers import knows_replica, replica_of, sentinel
+from tests.support.stores.redis_data import create_user
 from tests.support.waiting import until
 
 

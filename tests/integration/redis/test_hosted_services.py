@@ -12,9 +12,8 @@ from leaselib.cli import main
 from leaselib.stores import ERROR, OK, WARNING
 from leaselib.stores.redis._errors import ACL_RULES
 from leaselib.stores.redis._indexes import other_scheme
-from tests.support.redis_data import assert_permanent, create_user, current_second, exercise_store
-from tests.support.redis_servers import RedisCluster, RedisServer
-from tests.support.redis_stand_ins import (
+from tests.support.servers.redis_servers import RedisCluster, RedisServer
+from tests.support.servers.redis_stand_ins import (
     ARRAYS_LOSE_NULLS,
     NULL_IS_NIL,
     NULL_MEMBERS_ARE_DROPPED,
@@ -22,9 +21,10 @@ from tests.support.redis_stand_ins import (
     prepend_lua,
     replace_in_scripts,
 )
-from tests.support.redis_tls import Certificates, TlsProxy
+from tests.support.servers.redis_tls import Certificates, TlsProxy
+from tests.support.stores.redis_data import assert_permanent, create_user, current_second, exercise_store
+from tests.support.stores.wrapped_connections import wrap_connections
 from tests.support.waiting import until
-from tests.support.wrapped_connections import wrap_connections
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import open_store
 from leaselib._leases.requests import UpdateJobMetadata
-from tests.support.redis_servers import RedisServer
+from tests.support.servers.redis_servers import RedisServer
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -4,9 +4,9 @@ import pytest
 
 from leaselib._leases import requests
 from leaselib._util.clock import to_ms
-from tests.support.claims import assert_transient, claim, due, win
-from tests.support.redis_data import LEASE_INDEX_KEY, MILLISECOND, runs_key, scan
-from tests.support.redis_stand_ins import command_filter, refuse_command
+from tests.support.servers.redis_stand_ins import command_filter, refuse_command
+from tests.support.stores.claims import assert_transient, claim, due, win
+from tests.support.stores.redis_data import LEASE_INDEX_KEY, MILLISECOND, runs_key, scan
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

@@ -12,7 +12,7 @@ from leaselib.cli import main, run_command
 from leaselib.stores.redis._errors import how_to_free_memory
 from leaselib.testing import Simulation
 from tests.docs import pages
-from tests.support import stored_runs
+from tests.support.records import stored_runs
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

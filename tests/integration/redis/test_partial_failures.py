@@ -12,8 +12,10 @@ from leaselib.stores._finding import ERROR
 from leaselib.stores.redis import _codec
 from leaselib.stores.redis._indexes import upkeep
 from leaselib.stores.redis._transport import router, topology
-from tests.support.claims import assert_transient
-from tests.support.redis_data import (
+from tests.support.servers.redis_servers import RedisServer
+from tests.support.servers.redis_stand_ins import command_filter, refuse_command
+from tests.support.stores.claims import assert_transient
+from tests.support.stores.redis_data import (
     JOB_SET_KEY,
     assert_permanent,
     create_user,
@@ -24,9 +26,7 @@ from tests.support.redis_data import (
     scan,
     update,
 )
-from tests.support.redis_servers import RedisServer
-from tests.support.redis_stand_ins import command_filter, refuse_command
-from tests.support.sql_stores import claim_request
+from tests.support.stores.sql_stores import claim_request
 
 pytestmark = pytest.mark.system
 

@@ -8,9 +8,9 @@ import redis
 from leaselib.cli import main
 from leaselib.stores.redis import _script
 from leaselib.stores.redis._errors import ACL_RULES
-from tests.support.claims import assert_read_only, assert_transient, claim, due, win
-from tests.support.redis_data import PUBLISHED_ACL, assert_permanent, create_user, current_second, exercise_store
-from tests.support.redis_servers import sentinel
+from tests.support.servers.redis_servers import sentinel
+from tests.support.stores.claims import assert_read_only, assert_transient, claim, due, win
+from tests.support.stores.redis_data import PUBLISHED_ACL, assert_permanent, create_user, current_second, exercise_store
 
 pytestmark = pytest.mark.system
 

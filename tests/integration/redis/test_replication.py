@@ -9,10 +9,10 @@ import pytest
 
 from leaselib import At, Every, Scheduler, StoreError
 from leaselib._leases.requests import Purge
-from tests.support.claims import assert_transient, claim, due, win
-from tests.support.deadlines import deadline
-from tests.support.redis_data import MILLISECOND, current_second, succeeds
-from tests.support.redis_servers import replica_of, wait_for_sync
+from tests.support.plugins.deadlines import deadline
+from tests.support.servers.redis_servers import replica_of, wait_for_sync
+from tests.support.stores.claims import assert_transient, claim, due, win
+from tests.support.stores.redis_data import MILLISECOND, current_second, succeeds
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

@@ -9,10 +9,10 @@ from leaselib import Aborted, Scheduler
 from leaselib._util.clock import to_ms
 from leaselib.schedules import Schedule
 from tests.integration.redis.redis_schedulers import EventLog, ticking_schedulers
-from tests.support.claims import due
-from tests.support.proxy import Proxy
-from tests.support.redis_data import MILLISECOND, runs_key
-from tests.support.redis_servers import knows_replica, replica_of, sentinel, wait_for_sync
+from tests.support.servers.proxy import Proxy
+from tests.support.servers.redis_servers import knows_replica, replica_of, sentinel, wait_for_sync
+from tests.support.stores.claims import due
+from tests.support.stores.redis_data import MILLISECOND, runs_key
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(120)]

@@ -11,8 +11,12 @@ import pytest
 from leaselib._leases import requests
 from leaselib._leases.records import ClaimRequest
 from leaselib._util.clock import to_ms
-from tests.support.claims import assert_transient, claim, due, win
-from tests.support.redis_data import (
+from tests.support.servers.redis_servers import (
+    RedisServer,
+    session_url,
+)
+from tests.support.stores.claims import assert_transient, claim, due, win
+from tests.support.stores.redis_data import (
     EPOCH_KEY,
     JOB_SET_KEY,
     LEASE_INDEX_KEY,
@@ -21,10 +25,6 @@ from tests.support.redis_data import (
     exercise_store,
     runs_key,
     slots_key,
-)
-from tests.support.redis_servers import (
-    RedisServer,
-    session_url,
 )
 
 pytestmark = pytest.mark.system

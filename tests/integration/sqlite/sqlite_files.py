@@ -8,7 +8,7 @@ import warnings
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 
-from tests.support.sql_stores import (
+from tests.support.stores.sql_stores import (
     MS,
 )
 

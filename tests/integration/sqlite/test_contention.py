@@ -20,9 +20,9 @@ from tests.integration.sqlite.sqlite_files import (
     receive,
     slot,
 )
-from tests.support.deadlines import deadline
 from tests.support.history import liveness
-from tests.support.sql_stores import (
+from tests.support.plugins.deadlines import deadline
+from tests.support.stores.sql_stores import (
     background_load,
 )
 

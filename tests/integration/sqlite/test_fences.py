@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from leaselib import SQLiteStore
 from leaselib._util.clock import from_ms
-from tests.support.store_registry import ManualClock
+from tests.support.stores.store_registry import ManualClock
 
 
 def test_fence_increases_across_finishes_takeovers_and_purges(tmp_path):

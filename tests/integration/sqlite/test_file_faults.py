@@ -20,7 +20,7 @@ from tests.integration.sqlite.sqlite_files import (
     receive,
     slot,
 )
-from tests.support.store_registry import ManualClock
+from tests.support.stores.store_registry import ManualClock
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

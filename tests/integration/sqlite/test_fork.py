@@ -20,7 +20,7 @@ from tests.integration.sqlite.sqlite_files import (
     receive,
     slot,
 )
-from tests.support.sql_stores import (
+from tests.support.stores.sql_stores import (
     background_load,
 )
 from tests.support.waiting import until

@@ -14,7 +14,7 @@ from leaselib import ConfigurationError, Every, SQLiteStore, StoreError
 from leaselib._leases.requests import ListJobs, ScanExpired, UpdateJobMetadata
 from leaselib.stores.sqlite import _file, _handle
 from tests.integration.sqlite.sqlite_files import pooled_file
-from tests.support.sql_stores import current_slot, raises_transient, start_run
+from tests.support.stores.sql_stores import current_slot, raises_transient, start_run
 
 CREATE = UpdateJobMetadata.of("job", {"since": 1})
 

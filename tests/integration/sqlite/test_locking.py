@@ -18,7 +18,7 @@ from leaselib._util import clock, randomness
 from leaselib._util.clock import to_ms
 from leaselib.stores.sqlite import _connection, _locking
 from leaselib.stores.sqlite._table import SQLiteTable
-from tests.support.sql_stores import (
+from tests.support.stores.sql_stores import (
     claim_request,
     current_slot,
     raises_transient,

@@ -5,7 +5,7 @@ import pytest
 from leaselib import Scheduler, SQLiteStore
 from leaselib._monitoring.reports.store_clock import read_clock
 from leaselib._util import clock
-from tests.support.sql_stores import (
+from tests.support.stores.sql_stores import (
     RARELY,
 )
 from tests.support.waiting import until

@@ -11,9 +11,9 @@ import sqlalchemy
 from sqlalchemy.orm import Session
 
 from leaselib import Aborted, ConfigurationError, MemoryStore
-from tests.support.orm import transaction
-from tests.support.runtime import started
-from tests.support.sql_stores import (
+from tests.support.hosts.orm import transaction
+from tests.support.schedulers.runtime import started
+from tests.support.stores.sql_stores import (
     MS,
     current_slot,
     raises_transient,

@@ -12,8 +12,8 @@ from unittest import mock
 
 from leaselib import Every, MemoryStore, SQLiteStore, open_store, overview
 from tests.missing_work.bad_days.bad_day import INTERVAL, MAX_REPAIR_ROUNDS, Application, Day
-from tests.support.frozen_clock import freeze_clock
-from tests.support.virtual_stores import REAL_TIMEOUT_S
+from tests.support.clocks.frozen_clock import freeze_clock
+from tests.support.clocks.virtual_stores import REAL_TIMEOUT_S
 
 DIGEST_SCHEDULE = Every(3 * INTERVAL)
 

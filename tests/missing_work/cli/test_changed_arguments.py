@@ -7,7 +7,7 @@ import pytest
 from leaselib import At, Every
 from leaselib._leases.requests import UpdateJobMetadata
 from tests.missing_work.cli.shop import Shop
-from tests.support.stored_runs import state_of
+from tests.support.records.stored_runs import state_of
 
 pytestmark = pytest.mark.slow
 

@@ -13,11 +13,11 @@ from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import read_state, walk_index
 from leaselib._util.clock import from_ms, to_ms
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import Delivery, Work, World
-from tests.support.incidents import Incident, lost, slot, start
-from tests.support.stored_runs import state_of
-from tests.support.transfer import export, load
+from tests.support.harness.core_scenarios import MINUTE_MS
+from tests.support.harness.incidents import Incident, lost, slot, start
+from tests.support.operators.transfer import export, load
+from tests.support.records.stored_runs import state_of
 
 
 def is_indexed(world):

@@ -15,7 +15,7 @@ from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import main
 from leaselib.testing import Simulation
 from tests.support.harness import START_MS, World, spec
-from tests.support.stored_runs import state_of
+from tests.support.records.stored_runs import state_of
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 HOUR, MINUTE = timedelta(hours=1), timedelta(minutes=1)

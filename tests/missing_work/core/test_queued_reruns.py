@@ -3,10 +3,10 @@
 import pytest
 
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS
 from tests.support.harness import Work, spec
-from tests.support.incidents import after_downtime, both_kinds, lost, queue_reruns, rerun_of_a_lost_slot, start
-from tests.support.stored_runs import state_of
+from tests.support.harness.core_scenarios import MINUTE_MS, SLOT_MS
+from tests.support.harness.incidents import after_downtime, both_kinds, lost, queue_reruns, rerun_of_a_lost_slot, start
+from tests.support.records.stored_runs import state_of
 
 
 @pytest.mark.slow

@@ -6,10 +6,10 @@ from leaselib import At, Every, StoreError
 from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.missing_work.store_world import store_world
-from tests.support import stored_runs
-from tests.support.core_scenarios import MINUTE_MS, fail_requests
 from tests.support.harness import DELIVERED, JobSpec, Work, World, lost_request, lost_response, spec
-from tests.support.store_registry import each_store
+from tests.support.harness.core_scenarios import MINUTE_MS, fail_requests
+from tests.support.records import stored_runs
+from tests.support.stores.store_registry import each_store
 
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])
 

@@ -6,10 +6,10 @@ from leaselib._leases.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._leases.rules import MAX_KEPT_FAILURES
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import fail_requests, locked, running_attempt, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
-from tests.support.incidents import Incident, lost, slot, start
-from tests.support.stored_runs import run
+from tests.support.harness.core_scenarios import fail_requests, locked, running_attempt, without_catch_up
+from tests.support.harness.incidents import Incident, lost, slot, start
+from tests.support.records.stored_runs import run
 
 
 @pytest.mark.parametrize(

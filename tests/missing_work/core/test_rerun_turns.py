@@ -4,10 +4,10 @@ import itertools
 
 import pytest
 
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import Delivery, Work
-from tests.support.incidents import after_downtime, lost, queue_reruns
-from tests.support.stored_runs import state_of
+from tests.support.harness.core_scenarios import MINUTE_MS
+from tests.support.harness.incidents import after_downtime, lost, queue_reruns
+from tests.support.records.stored_runs import state_of
 
 
 def with_queued_reruns(count, overlap):

@@ -8,9 +8,9 @@ from leaselib import At, Cron, RunRefusedError, Scheduler, StoreError, overview
 from leaselib._operations.dismissing import Dismissing
 from leaselib._util.clock import from_ms
 from leaselib.testing import Simulation
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import spec
-from tests.support.incidents import Incident, both_kinds, lost, queue_reruns, slot, start
+from tests.support.harness.core_scenarios import MINUTE_MS
+from tests.support.harness.incidents import Incident, both_kinds, lost, queue_reruns, slot, start
 
 
 def extra_run(job):

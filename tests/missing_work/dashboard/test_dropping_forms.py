@@ -7,8 +7,8 @@ import pytest
 from leaselib import At, Every
 from leaselib._monitoring import slot_errors
 from leaselib.cli import run_command
-from tests.support.dashboard import forms_for
-from tests.support.job_records import HOUR
+from tests.support.operators.dashboard import forms_for
+from tests.support.records.job_records import HOUR
 
 pytestmark = pytest.mark.slow
 

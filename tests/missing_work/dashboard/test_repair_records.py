@@ -11,8 +11,8 @@ from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._monitoring import listing
 from leaselib._operations.repair.record import RECORD_KINDS, Repair
 from leaselib._operations.selection import Selection
-from tests.support.dashboard import follow, forms_for, submit_form
-from tests.support.repairs import queue_missing
+from tests.support.operators.dashboard import follow, forms_for, submit_form
+from tests.support.operators.repairs import queue_missing
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from tests.search.compare.comparison import SEARCHES, ComparisonError, describe_difference, extract, record_in_each
-from tests.support import shell_variables
+from tests.support.plugins import shell_variables
 from tests.support.programs import PROJECT_ROOT
 
 PROGRAM = "python -m tests.search.compare"

@@ -112,13 +112,14 @@ def play_on_core(module, seeds):
 
 
 def play_workday(seed):
-    """Return the lines of a workday. A process can play only one, because its threads remain."""
+    """Return the lines of a workday. A process can play only one, because its threads remain.
+
+    Take the virtual threads and stores from the workday's modules, because their paths differ between commits.
+    """
     from tests.search.workdays.plan import make_plan
     from tests.search.workdays.reminders.plan import FIRST_REMINDER_SEED, make_reminder_plan
     from tests.search.workdays.slow_store.plan import FIRST_SLOW_STORE_SEED, make_slow_store_plan
-    from tests.search.workdays.world import World, now_ms
-    from tests.support import virtual_threads
-    from tests.support.virtual_stores import SharedStore
+    from tests.search.workdays.world import KERNEL, SharedStore, World, now_ms
 
     def log_entry(entry):
         # An entry's `request` is the name of a class. The request itself has been recorded already.
@@ -126,7 +127,7 @@ def play_workday(seed):
 
     def connect(shared, transmit):
         def observed(requests, execute):
-            sender = virtual_threads.KERNEL.current.process or "client"
+            sender = KERNEL.current.process or "client"
             for request in requests:
                 record(now_ms(), f"{sender} sends {describe(request)}")
             responses = transmit(requests, execute)
@@ -146,7 +147,7 @@ def play_workday(seed):
         module, plan = "program", make_plan(seed)
     program = importlib.import_module(f"tests.search.workdays.{module}")
     assert "leaselib" not in sys.modules, "The program must install virtual threads before leaselib is imported."
-    virtual_threads.exit_process = lambda: None
+    program.virtual_threads.exit_process = lambda: None
     with contextlib.redirect_stdout(io.StringIO()) as output:
         program.main(str(seed), json.dumps(list(range(len(plan.actions)))))
     for entry in json.loads(output.getvalue()):

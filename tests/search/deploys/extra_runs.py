@@ -16,7 +16,7 @@ from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.search.deploys.trial import Outcome
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World
-from tests.support.incidents import lost
+from tests.support.harness.incidents import lost
 
 KINDS = list(itertools.product((False, True), (False, True), ("stop", "kill")))
 SLOT_MS = START_MS + 20_000

@@ -14,7 +14,7 @@ from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
 from tests.search.deploys.trial import Outcome
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request, spec
-from tests.support.incidents import lost, queue_reruns
+from tests.support.harness.incidents import lost, queue_reruns
 
 THREADS = 2
 HOLD_UPS = ("busy", "frozen", "cut off")

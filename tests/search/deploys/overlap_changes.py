@@ -10,8 +10,8 @@ from typing import NamedTuple
 from leaselib import Every
 from leaselib._util.clock import from_ms, to_ms
 from tests.search.deploys.trial import Outcome
-from tests.support.core_scenarios import HEARTBEAT_MS, LEASE_MS, MINUTE_MS
 from tests.support.harness import START_MS, JobSpec, Work, World, spec
+from tests.support.harness.core_scenarios import HEARTBEAT_MS, LEASE_MS, MINUTE_MS
 
 OLDER_SLOT_MS = START_MS + MINUTE_MS
 NEWER_SLOT_MS = START_MS + 2 * MINUTE_MS

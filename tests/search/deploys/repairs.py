@@ -17,7 +17,7 @@ from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.selection import Selection
 from tests.search.deploys.trial import Outcome
 from tests.support.harness import Delivery, Work, World, spec
-from tests.support.incidents import lost
+from tests.support.harness.incidents import lost
 
 KINDS = list(itertools.product((False, True), repeat=3))
 GAP_MS = 600_000

@@ -19,10 +19,10 @@ from tests.search.seeded_core.real_store import check_plan_on
 from tests.search.stress.checks import check_report, run_scenario
 from tests.search.stress.scenarios import make_scenario
 from tests.search.workdays.runner import run_day
-from tests.support.deliberate_bug import BUG_VARIABLE
+from tests.support.clocks.virtual_programs import empty_stores
+from tests.support.plugins.deliberate_bug import BUG_VARIABLE
 from tests.support.programs import PROJECT_ROOT
-from tests.support.store_registry import STORES
-from tests.support.virtual_programs import empty_stores
+from tests.support.stores.store_registry import STORES
 
 MAX_SEEDS = 400
 MAX_DAYS = 40

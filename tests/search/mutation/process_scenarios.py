@@ -17,7 +17,7 @@ from tests.support.cluster import LONG_LEASE_S, Cluster
 from tests.support.history import liveness
 
 RUN_INSTANCE = """
-from tests.support.deliberate_bug import install_deliberate_bug
+from tests.support.plugins.deliberate_bug import install_deliberate_bug
 from tests.support import instance_program
 install_deliberate_bug()
 instance_program.main()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.search.random_operations.explorer import Walk
 from tests.search.random_operations.mirror import walk_on_store
-from tests.support.store_registry import STORES, at_session_end
+from tests.support.stores.store_registry import STORES, at_session_end
 
 
 def main():

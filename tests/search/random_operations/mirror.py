@@ -7,7 +7,7 @@ from leaselib._util.clock import to_ms
 from tests.search.random_operations.explorer import GAP_MS, JOB, Walk
 from tests.search.random_operations.side_by_side import SideBySide
 from tests.support.history.base import Entry, Violation
-from tests.support.store_registry import StoreUnderTest
+from tests.support.stores.store_registry import StoreUnderTest
 
 
 class Mirror:

@@ -13,7 +13,7 @@ from leaselib._leases.requests import Cancel, DeleteExpiredJob, FindJobs, Finish
 from leaselib._leases.views import Run
 from leaselib._util.clock import from_ms, to_ms
 from tests.search.random_operations.reference import Reference
-from tests.support.store_registry import StoreUnderTest
+from tests.support.stores.store_registry import StoreUnderTest
 
 TOLERANCE = timedelta(milliseconds=1)
 """The rounding difference between two readings of a server's clock."""

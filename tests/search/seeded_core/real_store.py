@@ -27,8 +27,8 @@ from leaselib.errors import StoreError
 from tests.search.seeded_core.checks import check_plan
 from tests.search.seeded_core.plan import SPLIT
 from tests.search.seeded_core.store import RecordingStore
-from tests.support.clock_shim import SteppedClock
-from tests.support.frozen_clock import freeze_clock
+from tests.support.clocks.clock_shim import SteppedClock
+from tests.support.clocks.frozen_clock import freeze_clock
 
 REAL_TIMEOUT_S = 120
 UNSUPPORTED_FAULTS = ("failover", SPLIT)

@@ -9,7 +9,7 @@ from leaselib._engine.core.claims.previews import Contention
 from tests.search.seeded_core import generator, runner
 from tests.search.seeded_core.real_store import check_plan_on
 from tests.search.seeded_core.timeline import relative_times
-from tests.support.store_registry import STORES
+from tests.support.stores.store_registry import STORES
 
 JOB_COUNT = 8
 

@@ -5,8 +5,8 @@ import pytest
 from tests.search.seeded_core.generator import LONG_RUN_SEEDS, make_plan
 from tests.search.seeded_core.real_store import check_plan_on
 from tests.search.seeded_core.timeline import relative_times
-from tests.support.store_registry import STORES
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
+from tests.support.stores.store_registry import STORES
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 

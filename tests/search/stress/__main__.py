@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.search.stress.checks import check_report, run_scenario
 from tests.search.stress.scenarios import WORKLOADS, make_scenario
-from tests.support.virtual_programs import BACKENDS, empty_stores
+from tests.support.clocks.virtual_programs import BACKENDS, empty_stores
 
 
 def main():

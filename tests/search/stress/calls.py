@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tests.support import virtual_threads
+from tests.support.clocks import virtual_threads
 
 JOBS = 100
 ONE_OFFS = 300

@@ -1,10 +1,10 @@
 """Run a stress scenario in a child process and check its report."""
 
 from tests.search.stress.scenarios import HEARTBEAT_S
+from tests.support.clocks.virtual_programs import run_program
+from tests.support.clocks.virtual_threads import START_S
 from tests.support.history import Violation, guarantees
 from tests.support.programs import PROJECT_ROOT
-from tests.support.virtual_programs import run_program
-from tests.support.virtual_threads import START_S
 
 DELAY_ALLOWANCE_MS = 300
 """Virtual time that the injected delays may add to a takeover."""

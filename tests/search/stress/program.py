@@ -13,10 +13,10 @@ import time
 from itertools import pairwise
 
 from tests.search.stress.scenarios import HEARTBEAT_S, LEASE_S, make_scenario
-from tests.support import virtual_threads
-from tests.support.deliberate_bug import install_deliberate_bug
-from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
-from tests.support.virtual_threads import KERNEL
+from tests.support.clocks import virtual_threads
+from tests.support.clocks.virtual_stores import REAL_TIMEOUT_S, SharedStore
+from tests.support.clocks.virtual_threads import KERNEL
+from tests.support.plugins.deliberate_bug import install_deliberate_bug
 
 HISTORY_SIZE = 10_000
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.virtual_programs import run_program
+from tests.support.clocks.virtual_programs import run_program
 
 pytestmark = pytest.mark.system
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from tests.search.seeded_core.runner import shrink_indexes
 from tests.search.workdays.runner import plan_of, run_day
+from tests.support.clocks.virtual_programs import BACKENDS, empty_stores
 from tests.support.programs import PROJECT_ROOT
-from tests.support.virtual_programs import BACKENDS, empty_stores
 
 
 def main():

@@ -6,8 +6,8 @@ from datetime import datetime
 from itertools import product
 
 from tests.search.workdays.world import START_MS, to_ms
-from tests.support.virtual_stores import REAL_TIMEOUT_S
-from tests.support.virtual_threads import KERNEL
+from tests.support.clocks.virtual_stores import REAL_TIMEOUT_S
+from tests.support.clocks.virtual_threads import KERNEL
 
 TIME = r"(\d{4}-\d\d-\d\dT[\d:.]+)Z"
 SLOTS = re.compile(f"{TIME}(?: to {TIME})?")

@@ -9,7 +9,7 @@ from tests.search.workdays.census import take_census
 from tests.search.workdays.clients import has_partial_repairs
 from tests.search.workdays.plan import FIRST_SMALL_SEED, FULL_HISTORY, Action
 from tests.search.workdays.world import MAX_WAIT_MS, now_ms, sleep_ms, to_ms, wait_until
-from tests.support.virtual_stores import REAL_TIMEOUT_S
+from tests.support.clocks.virtual_stores import REAL_TIMEOUT_S
 
 KEPT_FAILURES = 100
 QUEUE_SIZE = 40

@@ -31,9 +31,9 @@ from tests.search.workdays.plan import (
     make_plan,
 )
 from tests.search.workdays.world import World, now_ms, options_of, sleep_ms, to_ms
-from tests.support import virtual_threads
-from tests.support.deliberate_bug import install_deliberate_bug
-from tests.support.virtual_threads import KERNEL
+from tests.support.clocks import virtual_threads
+from tests.support.clocks.virtual_threads import KERNEL
+from tests.support.plugins.deliberate_bug import install_deliberate_bug
 
 CALM_MS = 70_000
 """The evening begins this long after the last action and the last start of a job from a batch."""

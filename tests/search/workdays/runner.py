@@ -11,8 +11,8 @@ from tests.search.workdays.reminders.checks import check_reminders
 from tests.search.workdays.reminders.plan import FIRST_REMINDER_SEED, make_reminder_plan
 from tests.search.workdays.slow_store.checks import check_slow_store
 from tests.search.workdays.slow_store.plan import FIRST_SLOW_STORE_SEED, make_slow_store_plan
+from tests.support.clocks.virtual_programs import run_program
 from tests.support.programs import PROJECT_ROOT
-from tests.support.virtual_programs import run_program
 
 
 def plan_of(seed):

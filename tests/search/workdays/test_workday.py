@@ -5,8 +5,8 @@ import re
 import pytest
 
 from tests.search.workdays.runner import assert_days_pass, plan_of, run_day
+from tests.support.plugins.tiers import release_except
 from tests.support.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, extract_release
-from tests.support.tiers import release_except
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 from random import Random
 
 from tests.search.workdays.plan import FULL_HISTORY, LEASE_MS, MAX_LAG_MS
-from tests.support.virtual_stores import REAL_TIMEOUT_S, SharedStore
-from tests.support.virtual_threads import KERNEL, START_S
+from tests.support.clocks.virtual_stores import REAL_TIMEOUT_S, SharedStore
+from tests.support.clocks.virtual_threads import KERNEL, START_S
 
 START_MS = START_S * 1_000
 MAX_WAIT_MS = 300_000

@@ -1,7 +1,7 @@
 """Assertions about a cluster's complete journal."""
 
 from tests.support import history
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 
 
 def assert_invariants(recorded, excused=()):

@@ -5,8 +5,8 @@ import secrets
 from contextlib import closing, contextmanager
 
 from leaselib import open_store
-from tests.support import postgres_servers, redis_servers
 from tests.support.history import audit
+from tests.support.servers import postgres_servers, redis_servers
 
 
 @contextmanager

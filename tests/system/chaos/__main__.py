@@ -10,7 +10,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support import shell_variables, store_registry
+from tests.support.plugins import shell_variables
+from tests.support.stores import store_registry
 from tests.system.chaos import runner
 
 

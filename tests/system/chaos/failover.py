@@ -11,7 +11,7 @@ from typing import Any
 import redis
 
 from tests.support.cluster import LEASE_S, SLACK_S
-from tests.support.redis_servers import RedisServer, knows_replica, replica_of, sentinel
+from tests.support.servers.redis_servers import RedisServer, knows_replica, replica_of, sentinel
 from tests.support.waiting import until
 
 

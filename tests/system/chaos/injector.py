@@ -18,9 +18,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from tests.support.clock_shim import SteppedClock
+from tests.support.clocks.clock_shim import SteppedClock
 from tests.support.cluster import Cluster, Instance
-from tests.support.proxy import Direction, Proxy
+from tests.support.servers.proxy import Direction, Proxy
 from tests.system.chaos.plan import PROCESS_FAULTS, STORE_TARGET, Fault
 
 PROGRAM = Path(__file__).with_name("program.py")

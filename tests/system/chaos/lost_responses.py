@@ -14,7 +14,7 @@ import leaselib
 from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import Finish, Heartbeat, Release
 from tests.support.cluster import Recorder, due_in, intercept_requests
-from tests.support.proxy import Proxy
+from tests.support.servers.proxy import Proxy
 from tests.support.waiting import until
 
 KINDS = {"claim": ClaimRequest, "heartbeat": Heartbeat, "finish": Finish, "release": Release}

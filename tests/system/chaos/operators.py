@@ -14,7 +14,7 @@ from leaselib import Every, Run, SQLiteStore, Store, StoreError, open_store
 from leaselib._util import clock as system_clock
 from leaselib._util.clock import to_ms
 from tests.support import history
-from tests.support.clock_shim import SteppedClock
+from tests.support.clocks.clock_shim import SteppedClock
 from tests.support.cluster import Cluster, wall_ms
 from tests.support.values import replace
 from tests.support.waiting import until

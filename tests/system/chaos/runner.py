@@ -15,7 +15,7 @@ from typing import Any
 from leaselib import Store
 from leaselib._util.clock import to_ms
 from tests.support import history
-from tests.support.clock_shim import SteppedClock
+from tests.support.clocks.clock_shim import SteppedClock
 from tests.support.cluster import (
     HEARTBEAT_S,
     LEASE_S,
@@ -29,7 +29,7 @@ from tests.support.cluster import (
 )
 from tests.support.cluster.checks import unreported_slots
 from tests.support.history import liveness
-from tests.support.proxy import Proxy
+from tests.support.servers.proxy import Proxy
 from tests.support.values import replace
 from tests.system.chaos import operators, plan, stored_jobs
 from tests.system.chaos.injector import FaultInjector, Member
@@ -139,12 +139,12 @@ def dedicated_store(store: str, folder: Path) -> Iterator[tuple[str, Any | None]
         with sentinel_deployment() as servers:
             yield f"redis+sentinel://127.0.0.1:{servers.port}/jobs?{namespace}", servers
     elif store == "redis":
-        from tests.support.redis_servers import RedisServer
+        from tests.support.servers.redis_servers import RedisServer
 
         with RedisServer({"appendonly": "yes", "appendfsync": "always"}) as redis:
             yield f"{redis.url()}?{namespace}", redis
     else:
-        from tests.support.postgres_servers import postgres_server
+        from tests.support.servers.postgres_servers import postgres_server
 
         with postgres_server() as postgres:
             yield f"{postgres.url()}?{namespace}", postgres

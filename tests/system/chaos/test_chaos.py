@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.support.cluster import Cluster
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.system.chaos import lost_responses, plan, runner
 
 pytestmark = pytest.mark.system

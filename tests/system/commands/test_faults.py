@@ -20,7 +20,7 @@ import pytest
 from leaselib import Scheduler, open_store
 from tests.support.cluster import CLUSTER_STORES
 from tests.support.programs import PROJECT_ROOT, require_program
-from tests.support.proxy import Proxy
+from tests.support.servers.proxy import Proxy
 from tests.support.waiting import until
 from tests.system.commands.helpers import POSIX_ONLY, read
 

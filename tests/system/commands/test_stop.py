@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from leaselib import CommandError, SQLiteStore
-from tests.support.deadlines import deadline
+from tests.support.plugins.deadlines import deadline
 from tests.support.waiting import until
 from tests.system.commands.helpers import (
     FAMILY,

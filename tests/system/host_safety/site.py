@@ -9,10 +9,10 @@ import sys
 from pathlib import Path
 
 import leaselib
-from tests.support.ports import free_port
+from tests.support.hosts.web import responds
 from tests.support.processes import signal_group
+from tests.support.servers.ports import free_port
 from tests.support.waiting import until
-from tests.support.web import responds
 from tests.system.host_safety.programs import PROGRAMS
 
 FORK_WARNING = "runs jobs and also forks child processes"

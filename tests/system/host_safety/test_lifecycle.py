@@ -13,10 +13,10 @@ import pytest
 
 from leaselib import open_store
 from tests.docs import pages
+from tests.support.hosts.web import responds
 from tests.support.processes import has_exited
 from tests.support.releases import RELEASE_0_7, extract_release
 from tests.support.waiting import until
-from tests.support.web import responds
 from tests.system.host_safety.installations import apache_site, bundle
 from tests.system.host_safety.lifecycle_hosts import (
     CTRL_C,

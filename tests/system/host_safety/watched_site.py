@@ -1,7 +1,7 @@
 """A site that a test watches until its job runs, and then stops."""
 
+from tests.support.hosts.web import responds
 from tests.support.waiting import until
-from tests.support.web import responds
 from tests.system.host_safety.lifecycle_programs import LIFECYCLE_PROGRAMS
 from tests.system.host_safety.site import Site
 

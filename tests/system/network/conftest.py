@@ -6,9 +6,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from leaselib import open_store
-from tests.support.postgres_servers import pgbouncer, postgres_server
-from tests.support.redis_servers import RedisCluster, RedisServer, sentinel
-from tests.support.redis_tls import Certificates, tls_server
+from tests.support.servers.postgres_servers import pgbouncer, postgres_server
+from tests.support.servers.redis_servers import RedisCluster, RedisServer, sentinel
+from tests.support.servers.redis_tls import Certificates, tls_server
 from tests.system.network.private_network import private_network
 
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from leaselib import At, Scheduler
-from tests.support.resolver import fake_resolver
+from tests.support.servers.resolver import fake_resolver
 from tests.support.waiting import until
 
 pytestmark = [

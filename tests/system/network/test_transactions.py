@@ -8,8 +8,8 @@ import psycopg
 import pytest
 
 from leaselib import Every, Scheduler
-from tests.support.claims import due, win
-from tests.support.postgres_servers import pgbouncer
+from tests.support.servers.postgres_servers import pgbouncer
+from tests.support.stores.claims import due, win
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.release]

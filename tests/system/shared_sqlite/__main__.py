@@ -5,7 +5,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support import shell_variables
+from tests.support.plugins import shell_variables
 from tests.support.programs import PROJECT_ROOT
 from tests.system.shared_sqlite.runner import PAUSE_S, stress
 

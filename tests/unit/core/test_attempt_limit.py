@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Work, World, spec, transient_error
+from tests.support.harness.core_scenarios import (
     DEADLINE_MS,
     END_EVENTS,
     TAKEOVER_BOUND_MS,
@@ -11,7 +12,6 @@ from tests.support.core_scenarios import (
     running_attempt,
     set_checkpoint,
 )
-from tests.support.harness import START_MS, Work, World, spec, transient_error
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ import itertools
 import pytest
 
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
 from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, heartbeat_times, running_attempt
 
 
 def test_attempt_past_its_deadline_does_not_start_and_is_taken_over_later():

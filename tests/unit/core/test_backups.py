@@ -7,7 +7,8 @@ from leaselib._engine.core import CodeJob
 from leaselib._engine.core.claims import takeover
 from leaselib._engine.core.claims.slots import RETRY_MS
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Work, World
+from tests.support.harness.core_scenarios import (
     LEASE_MS,
     TAKEOVER_BOUND_MS,
     create_dead_run,
@@ -17,7 +18,6 @@ from tests.support.core_scenarios import (
     takeover_times,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, Work, World
 
 
 def refusal(outcome):

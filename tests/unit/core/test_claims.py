@@ -3,8 +3,8 @@
 import pytest
 
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import SLOT_MS, hourly, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import SLOT_MS, hourly, without_catch_up
 
 
 def test_claim_needs_a_free_worker():

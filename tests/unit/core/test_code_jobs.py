@@ -5,9 +5,9 @@ import pytest
 from leaselib import At, Every
 from leaselib._jobs.missing.work import MissingWork
 from leaselib._util.clock import from_ms
-from tests.support import stored_runs
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, locked, without_catch_up
 from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, locked, without_catch_up
+from tests.support.records import stored_runs
 from tests.unit.core.faulty_schedule import FaultySchedule
 
 HOUR_MS = 60 * MINUTE_MS

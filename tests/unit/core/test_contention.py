@@ -8,8 +8,8 @@ from leaselib import At
 from leaselib._engine.core.claims.previews import MAX_PREVIEWED_CLAIMS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS
 from tests.support.harness import Delivery, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import MINUTE_MS, SLOT_MS, TAKEOVER_BOUND_MS
 
 JOBS = [f"job{number}" for number in range(100)]
 SLOW = Delivery(out_ms=1, back_ms=1)

@@ -6,7 +6,6 @@ from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._leases.metadata import RunRequest
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import (
     START_MS,
     Delivery,
@@ -18,6 +17,7 @@ from tests.support.harness import (
     spec,
     transient_error,
 )
+from tests.support.harness.core_scenarios import MINUTE_MS
 
 POLLING = Timing(presence_interval_ms=None, overdue_scan_interval_ms=None)
 

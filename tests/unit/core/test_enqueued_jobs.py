@@ -4,8 +4,8 @@ import pytest
 
 from leaselib import At, Scheduler
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import fail_requests, locked
 from tests.support.harness import Delivery, Work, World, lost_request
+from tests.support.harness.core_scenarios import fail_requests, locked
 
 ROUND_TRIP_MS = 20
 

@@ -7,7 +7,8 @@ import pytest
 from leaselib import MemoryStore
 from leaselib._leases.requests import ScanExpired
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
     MINUTE_MS,
@@ -18,7 +19,6 @@ from tests.support.core_scenarios import (
     takeover_times,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Work, World, spec
 
 
 @pytest.mark.slow

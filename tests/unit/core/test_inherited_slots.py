@@ -6,8 +6,8 @@ from leaselib import Every
 from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import START_MS, Delivery, JobSpec, Work, World, lost_request
+from tests.support.harness.core_scenarios import MINUTE_MS
 
 SLOT_MS = START_MS + 10_000
 DAILY = Every(days=1, start=from_ms(SLOT_MS))

@@ -5,8 +5,8 @@ import itertools
 import pytest
 
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import ERROR_THEN_OK, MINUTE_MS, fail_requests, locked, store_events
 from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
+from tests.support.harness.core_scenarios import ERROR_THEN_OK, MINUTE_MS, fail_requests, locked, store_events
 
 
 def shard_outage_with_a_waiting_job():

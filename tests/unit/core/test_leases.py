@@ -4,7 +4,8 @@ import pytest
 
 from leaselib._engine.core.attempts.leases import STALLED
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
+from tests.support.harness.core_scenarios import (
     DEADLINE_MS,
     END_EVENTS,
     HEARTBEAT_MS,
@@ -14,7 +15,6 @@ from tests.support.core_scenarios import (
     set_checkpoint,
     store_events,
 )
-from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
 
 
 @pytest.mark.parametrize(

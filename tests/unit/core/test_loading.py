@@ -9,9 +9,9 @@ from leaselib._engine.core.jobs import loading
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up
 from tests.support.harness import DELIVERED, START_MS, Delivery, Work, World, spec, transient_error
-from tests.support.incidents import lost
+from tests.support.harness.core_scenarios import LEASE_MS, fail_requests, finish_run, hourly, locked, without_catch_up
+from tests.support.harness.incidents import lost
 
 
 class FailedAsAWhole(Delivery):

@@ -9,7 +9,8 @@ from leaselib._engine.core import CodeJob, InstanceState, WorkerCapacity
 from leaselib._engine.core.shared_state import MAX_HUNG_HANDLERS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import (
     LEASE_MS,
     MINUTE_MS,
     SLOT_MS,
@@ -20,7 +21,6 @@ from tests.support.core_scenarios import (
     outage_over_a_slot,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
 
 def test_manual_run_uses_the_current_time_as_its_slot():

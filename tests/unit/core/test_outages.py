@@ -5,7 +5,8 @@ import itertools
 import pytest
 
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import (
+from tests.support.harness import DELIVERED, START_MS, Delivery, Work, World, lost_request, spec, transient_error
+from tests.support.harness.core_scenarios import (
     ERROR_THEN_OK,
     SLOT_MS,
     hourly,
@@ -13,7 +14,6 @@ from tests.support.core_scenarios import (
     store_events,
     without_catch_up,
 )
-from tests.support.harness import DELIVERED, START_MS, Delivery, Work, World, lost_request, spec, transient_error
 
 WRITES = ("claim", "heartbeat", "finish", "release", "probe")
 

@@ -3,7 +3,8 @@
 import pytest
 
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
     MINUTE_MS,
@@ -14,7 +15,6 @@ from tests.support.core_scenarios import (
     takeover_times,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
 
 def backup_of_a_dead_run(**options):

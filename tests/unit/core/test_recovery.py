@@ -5,8 +5,8 @@ import pytest
 from leaselib._engine.core.jobs.loading import MAX_JOBS_PER_QUERY
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import ACTION_POLL_MS, LEASE_MS, create_dead_run
 from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.harness.core_scenarios import ACTION_POLL_MS, LEASE_MS, create_dead_run
 
 
 def test_dead_run_in_the_future_does_not_hide_the_latest_run():

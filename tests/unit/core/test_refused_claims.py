@@ -7,7 +7,8 @@ from leaselib._engine.core.claims.slots import ZONE_MISMATCH
 from leaselib._leases.records import ClaimResponse
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, LocalTimes, Work, World, spec
+from tests.support.harness.core_scenarios import (
     LEASE_MS,
     MINUTE_MS,
     SLOT_MS,
@@ -20,7 +21,6 @@ from tests.support.core_scenarios import (
     runner_and_backup,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, LocalTimes, Work, World, spec
 
 
 def test_new_run_reports_the_dead_run_that_it_supersedes():

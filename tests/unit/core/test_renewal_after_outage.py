@@ -5,7 +5,6 @@ import random
 import pytest
 
 from leaselib._engine.core import ActiveAttempt, InstanceState, WorkerCapacity
-from tests.support.core_scenarios import HEARTBEAT_MS, SLOT_MS
 from tests.support.harness import (
     START_MS,
     Delivery,
@@ -19,7 +18,8 @@ from tests.support.harness import (
     spec,
     transient_error,
 )
-from tests.support.tiers import release_except, slow_except
+from tests.support.harness.core_scenarios import HEARTBEAT_MS, SLOT_MS
+from tests.support.plugins.tiers import release_except, slow_except
 
 
 def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:

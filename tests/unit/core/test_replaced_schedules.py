@@ -4,9 +4,9 @@ import pytest
 
 from leaselib import At, Every
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, hourly, without_catch_up
 from tests.support.harness import START_MS, Work, World, spec
-from tests.support.stored_runs import state_of
+from tests.support.harness.core_scenarios import MINUTE_MS, SLOT_MS, hourly, without_catch_up
+from tests.support.records.stored_runs import state_of
 
 HOUR_MS = 60 * MINUTE_MS
 

@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import HEARTBEAT_MS, TAKEOVER_BOUND_MS, running_attempt, set_checkpoint
 from tests.support.harness import START_MS, Work, World, spec
+from tests.support.harness.core_scenarios import HEARTBEAT_MS, TAKEOVER_BOUND_MS, running_attempt, set_checkpoint
 
 
 @pytest.mark.slow

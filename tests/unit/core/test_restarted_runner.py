@@ -5,7 +5,7 @@ import pytest
 from leaselib import Every
 from leaselib._util.clock import to_ms
 from tests.support.harness import START_MS, Work, World, spec
-from tests.support.tiers import slow_except
+from tests.support.plugins.tiers import slow_except
 
 HOUR_MS = 3_600_000
 both_kinds = pytest.mark.parametrize("kind", ["code", "stored"])

@@ -7,7 +7,8 @@ from leaselib._engine.core.jobs import run_requests
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS, RunRequest, run_requests_of
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import (
     MINUTE_MS,
     SLOT_MS,
     create_dead_run,
@@ -18,7 +19,6 @@ from tests.support.core_scenarios import (
     running_attempt,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, Work, World, lost_response, spec
 
 POLL_MS = 3_000
 

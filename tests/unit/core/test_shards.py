@@ -12,8 +12,16 @@ from leaselib._leases.metadata import RunRequest
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, fail_requests, hourly, locked, started, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
+from tests.support.harness.core_scenarios import (
+    MINUTE_MS,
+    SLOT_MS,
+    fail_requests,
+    hourly,
+    locked,
+    started,
+    without_catch_up,
+)
 
 SHARD_DOWN = Delivery(back_ms=10, error=transient_error("node is down"), shard_error=True)
 

@@ -8,7 +8,8 @@ from leaselib import At
 from leaselib._leases.time_limits import SLOW_BATCH_FACTOR
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Work, World, lost_request, spec
+from tests.support.harness.core_scenarios import (
     ERROR_THEN_OK,
     HEARTBEAT_MS,
     LEASE_MS,
@@ -20,7 +21,6 @@ from tests.support.core_scenarios import (
     store_events,
     without_catch_up,
 )
-from tests.support.harness import START_MS, Delivery, Work, World, lost_request, spec
 from tests.support.harness.network import DELIVERED, transient_error
 
 SLOT_MS = START_MS + 5_000

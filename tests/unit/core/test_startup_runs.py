@@ -9,8 +9,14 @@ from leaselib._engine.core.claims.startup import RECHECK_MS, TOGETHER_MS
 from leaselib._engine.core.shared_state import MAX_HUNG_HANDLERS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import LEASE_MS, create_dead_run, create_finished_run, hourly, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.harness.core_scenarios import (
+    LEASE_MS,
+    create_dead_run,
+    create_finished_run,
+    hourly,
+    without_catch_up,
+)
 
 
 @pytest.fixture

@@ -3,8 +3,15 @@
 import pytest
 
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import END_EVENTS, HEARTBEAT_MS, LEASE_MS, locked, running_attempt, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.harness.core_scenarios import (
+    END_EVENTS,
+    HEARTBEAT_MS,
+    LEASE_MS,
+    locked,
+    running_attempt,
+    without_catch_up,
+)
 
 
 def test_nothing_is_claimed_after_stop():

@@ -8,9 +8,16 @@ from leaselib._engine.core.stored_poll import due_scan, unfinished_jobs
 from leaselib._engine.core.stored_poll.rewind import StoredJobRewind
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.core_scenarios import LEASE_MS, MINUTE_MS, TAKEOVER_BOUND_MS, hourly, started, without_catch_up
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request
-from tests.support.stored_runs import run
+from tests.support.harness.core_scenarios import (
+    LEASE_MS,
+    MINUTE_MS,
+    TAKEOVER_BOUND_MS,
+    hourly,
+    started,
+    without_catch_up,
+)
+from tests.support.records.stored_runs import run
 
 
 def world_with_due_jobs(count, handler="send"):

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Work, World, lost_request, spec
+from tests.support.harness.core_scenarios import (
     HEARTBEAT_MS,
     LEASE_MS,
     TAKEOVER_BOUND_MS,
@@ -10,7 +11,6 @@ from tests.support.core_scenarios import (
     runner_and_backup,
     takeover_times,
 )
-from tests.support.harness import START_MS, Work, World, lost_request, spec
 
 
 def test_takeover_waits_a_heartbeat_after_a_long_outage():

@@ -13,8 +13,8 @@ from leaselib._leases.requests import PutEntry
 from leaselib._monitoring.reports.activity import HOUR, read_activity, read_handler_history
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.testing import Simulation
-from tests.support.core_scenarios import MINUTE_MS, TAKEOVER_BOUND_MS
 from tests.support.harness import START_MS, Work, World, lost_request, lost_response, spec
+from tests.support.harness.core_scenarios import MINUTE_MS, TAKEOVER_BOUND_MS
 
 HOUR_MS = 60 * MINUTE_MS
 RARE_POLLS = Timing(poll_interval_ms=MINUTE_MS).with_poll_interval(MINUTE_MS)

@@ -6,8 +6,8 @@ import pytest
 
 from leaselib._jobs.config.options import job_options
 from leaselib.schedules import Every
-from tests.support.core_scenarios import MINUTE_MS, SLOT_MS, create_dead_run, without_catch_up
 from tests.support.harness import START_MS, JobSpec, Work, World, lost_response, spec
+from tests.support.harness.core_scenarios import MINUTE_MS, SLOT_MS, create_dead_run, without_catch_up
 
 
 @pytest.mark.slow

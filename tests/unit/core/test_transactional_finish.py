@@ -5,7 +5,8 @@ import pytest
 from leaselib._engine.core import ActiveAttempt
 from leaselib._util.clock import from_ms
 from leaselib.errors import ConfigurationError
-from tests.support.core_scenarios import (
+from tests.support.harness import START_MS, Delivery, Instance, Work, World
+from tests.support.harness.core_scenarios import (
     DEADLINE_MS,
     END_EVENTS,
     HEARTBEAT_MS,
@@ -13,7 +14,6 @@ from tests.support.core_scenarios import (
     running_attempt,
     set_checkpoint,
 )
-from tests.support.harness import START_MS, Delivery, Instance, Work, World
 
 
 def finish(world: World, a: Instance, attempt: ActiveAttempt, *, commit: bool) -> None:

@@ -3,8 +3,8 @@
 import pytest
 
 from leaselib import Cron
-from tests.support.core_scenarios import MINUTE_MS
 from tests.support.harness import World, spec
+from tests.support.harness.core_scenarios import MINUTE_MS
 
 DAY_MS = 24 * 60 * MINUTE_MS
 # Virtual time starts at 22:00. The deploys happen at 22:02, between these two slots.

@@ -18,7 +18,7 @@ from leaselib._jobs.config.arguments import check_arguments
 from leaselib._jobs.definitions.registry import StoredDefinition
 from leaselib._leases.formats.argument_types import as_json
 from leaselib._leases.formats.decoding import DECODE_ERRORS
-from tests.support.typed_arguments import AS_JSON, TYPED, TYPES
+from tests.support.records.typed_arguments import AS_JSON, TYPED, TYPES
 
 PARIS = ZoneInfo("Europe/Paris")
 OFFSETS = [None, UTC, timezone(timedelta(hours=-3, minutes=-30)), timezone(timedelta(seconds=561))]

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib._system.hosts import gunicorn
 from leaselib._system.process import role
-from tests.support.fake_hosts import call_through, class_of
+from tests.support.hosts.fake_hosts import call_through, class_of
 
 SPAWN = "gunicorn.arbiter:spawn_worker"
 SCRIPT = "__main__:<module>"

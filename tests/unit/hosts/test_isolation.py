@@ -10,8 +10,8 @@ from leaselib import At, Scheduler
 from leaselib._system.hosts.isolation import call_isolated
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import Simulation
-from tests.support.runtime import RARELY, EventRecorder
-from tests.support.web import Project
+from tests.support.hosts.web import Project
+from tests.support.schedulers.runtime import RARELY, EventRecorder
 
 tenant = ContextVar("tenant", default="nobody")
 

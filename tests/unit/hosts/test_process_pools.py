@@ -7,7 +7,7 @@ import pytest
 
 from leaselib._system.hosts import process_pools
 from leaselib._system.process import role
-from tests.support.fake_hosts import call_through, class_of, in_thread
+from tests.support.hosts.fake_hosts import call_through, class_of, in_thread
 
 POOL_TARGET = class_of("billiard.pool")
 OWN_TARGET = class_of("shop")

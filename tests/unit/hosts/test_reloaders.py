@@ -8,7 +8,7 @@ from flask.cli import run_command
 
 from leaselib._system.hosts.reloaders import is_reloader_child, is_reloader_parent
 from leaselib._system.process import role
-from tests.support.fake_hosts import call_through
+from tests.support.hosts.fake_hosts import call_through
 
 
 @pytest.mark.parametrize("reload", [True, False])

@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from leaselib._system.hosts import servers
-from tests.support.fake_hosts import call_through, in_thread
+from tests.support.hosts.fake_hosts import call_through, in_thread
 
 
 @pytest.mark.parametrize(

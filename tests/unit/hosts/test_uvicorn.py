@@ -7,7 +7,7 @@ import pytest
 
 from leaselib._system.hosts import uvicorn
 from leaselib._system.hosts.request_limit import RequestLimit
-from tests.support.fake_hosts import call_through, class_of
+from tests.support.hosts.fake_hosts import call_through, class_of
 
 pytestmark = pytest.mark.usefixtures("fake_host")
 

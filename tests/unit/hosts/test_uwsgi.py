@@ -14,7 +14,7 @@ from leaselib._system.hosts import uwsgi
 from leaselib._system.hosts.stack import main_stack
 from leaselib._system.process import fork, registry, role, starting
 from leaselib._system.process.receipt import StartReceipt
-from tests.support.runtime import RARELY, WAIT_S
+from tests.support.schedulers.runtime import RARELY, WAIT_S
 from tests.support.waiting import until
 
 DECORATORS = """

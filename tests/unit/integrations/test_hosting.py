@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import ConfigurationError
 from leaselib.integrations import _hosting
-from tests.support.fake_hosts import call_through
+from tests.support.hosts.fake_hosts import call_through
 
 
 def hosted_scheduler(url="memory://"):

@@ -10,8 +10,8 @@ import sentry_sdk
 from leaselib import Scheduler
 from leaselib.integrations import sentry
 from leaselib.testing import Simulation
-from tests.support.runtime import RARELY
-from tests.support.undecodable import ESCAPED_NAME, FAILING_HANDLERS, NAME
+from tests.support.records.undecodable import ESCAPED_NAME, FAILING_HANDLERS, NAME
+from tests.support.schedulers.runtime import RARELY
 from tests.support.waiting import until
 
 

@@ -12,7 +12,7 @@ from leaselib._leases.formats.presence import Instance, InstanceInfo
 from leaselib._leases.metadata import Pause
 from leaselib._util.clock import from_ms
 from leaselib.stores._instances import Registry, build_instances
-from tests.support.job_states import NOW, M, registered
+from tests.support.records.job_states import NOW, M, registered
 
 NO_JOBS = short_digest("[]")
 

@@ -5,7 +5,7 @@ import pytest
 from leaselib._jobs.pauses.effects import covered_from_ms, is_paused, next_run_ms, pause_end_ms, paused_periods
 from leaselib._leases.metadata import Pause
 from leaselib._leases.rules import MIN_TIME_MS
-from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job
+from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job
 
 AHEAD = 60 * M
 

@@ -8,7 +8,7 @@ from leaselib._leases.formats.decoding import DECODE_ERRORS
 from leaselib._leases.formats.entries import Entry
 from leaselib._leases.formats.presence import InstanceInfo
 from leaselib._leases.run_input import RunInput
-from tests.support.job_states import NOW, M, job, registered, run, stored_job
+from tests.support.records.job_states import NOW, M, job, registered, run, stored_job
 
 INSTANCE = InstanceInfo("web", "1.0", 4, 0, group="group")
 REMOVAL = registered(INSTANCE.key, None, at_ms=M)

@@ -16,7 +16,7 @@ from leaselib._leases.metadata import MAX_SKIP_COUNT, REPAIRED, format_skip_coun
 from leaselib._leases.records import ClaimResponse, Pong
 from leaselib._util.clock import from_ms
 from leaselib._util.logs import LogLine
-from tests.support.job_states import NOW, M, job
+from tests.support.records.job_states import NOW, M, job
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from leaselib._jobs.missing import reviewing
 from leaselib._leases.run_input import RunInput
-from tests.support.job_states import ONE_OFF, M, job, registered, run
+from tests.support.records.job_states import ONE_OFF, M, job, registered, run
 
 ONCE = ONE_OFF.describe()
 COVERING = registered(covers_missed=True)

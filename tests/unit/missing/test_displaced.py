@@ -7,7 +7,7 @@ from leaselib._jobs.missing import backlog, displaced, lost_overlaps
 from leaselib._jobs.missing.settling import Skipped, settle_lost_overlap
 from leaselib._leases.records import IMPORT_RUNNER, PastAttempt
 from leaselib._util.clock import from_ms
-from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run
+from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run
 
 FIRST_ATTEMPT = PastAttempt(1, "dead", M, 2 * M + 5, "expired")
 TAKEN_OVER = run(M, "running", attempt=2, started_ms=3 * M + 5, past=(FIRST_ATTEMPT,))

@@ -7,7 +7,7 @@ from leaselib._jobs.fleet.members import Fleet
 from leaselib._jobs.missing import kinds
 from leaselib._leases.formats.presence import Instance, InstanceInfo
 from leaselib._util.clock import from_ms
-from tests.support.job_states import NOW, stored_job
+from tests.support.records.job_states import NOW, stored_job
 
 
 def definition(**kwargs):

@@ -5,7 +5,7 @@ import pytest
 from leaselib._jobs.missing import covering, edits, successes
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS, SINGLE_CALL_ID_PREFIX
 from leaselib._leases.records import CANCELLED_PREFIX, IMPORT_RUNNER
-from tests.support.job_states import NOW, M, job, lost, queued, run
+from tests.support.records.job_states import NOW, M, job, lost, queued, run
 from tests.unit.missing.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 
 SINGLE_CALL = f"request:{SINGLE_CALL_ID_PREFIX}a"

@@ -5,7 +5,7 @@ import pytest
 from leaselib._jobs.missing import old_failures
 from leaselib._leases.records import CANCELLED_PREFIX
 from leaselib._leases.rules.jobs import with_changes
-from tests.support.job_states import MINUTELY, M, lost
+from tests.support.records.job_states import MINUTELY, M, lost
 from tests.unit.missing.failed_runs import BETWEEN, EXTRA, failed, review
 
 RECENT = [failed(6 * M), failed(7 * M)]

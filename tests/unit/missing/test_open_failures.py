@@ -8,7 +8,7 @@ from leaselib._leases.metadata import REPETITION_ID_PREFIX, RunRequest
 from leaselib._leases.records import IMPORT_RUNNER
 from leaselib._leases.requests import ListRuns
 from leaselib._leases.rules.jobs import with_changes
-from tests.support.job_states import NOW, M, job, lost, queued, run, stored_job
+from tests.support.records.job_states import NOW, M, job, lost, queued, run, stored_job
 from tests.unit.missing.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 
 # The one-off has failed at minute 8, and has the second of three tries at minute 10.

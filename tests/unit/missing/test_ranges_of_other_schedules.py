@@ -7,7 +7,7 @@ from leaselib._jobs.definitions.slots import next_slot_ms
 from leaselib._jobs.missing import ranges
 from leaselib._jobs.missing.work import MissingWork
 from leaselib._leases.metadata import MissingRange
-from tests.support.job_states import NOW, ONE_OFF, M, job, lost
+from tests.support.records.job_states import NOW, ONE_OFF, M, job, lost
 
 
 class Custom(Every):

@@ -7,7 +7,7 @@ from leaselib._jobs.missing import covering, failed_runs, reviewing
 from leaselib._jobs.one_offs import run_requests
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS
 from leaselib._leases.requests import GetRun, ListRuns
-from tests.support.job_states import NOW, ONE_OFF, M, job, lost, queued, run, stored_job
+from tests.support.records.job_states import NOW, ONE_OFF, M, job, lost, queued, run, stored_job
 
 ONCE = ONE_OFF.describe()
 

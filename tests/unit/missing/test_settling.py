@@ -6,7 +6,7 @@ from leaselib._jobs.missing import settling
 from leaselib._jobs.missing.settling import Inherited, Skipped
 from leaselib._jobs.pauses.effects import CLAIM_TRANSIT_MS
 from leaselib._leases.metadata import MAX_MISSING_RANGES, MAX_SKIP_COUNT, Pause
-from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
+from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
 
 PAUSE = Pause(None, 8 * M + 30_000, "ann", "")
 IN_JITTER_MS = 1_000 + CLAIM_TRANSIT_MS

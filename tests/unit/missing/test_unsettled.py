@@ -6,7 +6,7 @@ import pytest
 
 from leaselib._jobs.missing.unsettled import first_unsettled_for_instance_ms, first_unsettled_ms
 from leaselib._leases.rules import horizon_ms
-from tests.support.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, registered, run, stored_job
+from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, registered, run, stored_job
 
 AHEAD = 60 * M
 MANUAL = run(9 * M + 5, reason="manual")

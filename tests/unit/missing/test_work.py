@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._jobs.missing.work import MissingWork
 from leaselib._leases.metadata import MAX_SKIP_COUNT
-from tests.support.job_states import M, job, lost
+from tests.support.records.job_states import M, job, lost
 
 STATE = job(lost=[lost(1, 2, "failed"), lost(4, 5)])
 OPEN_SLOTS = [7 * M, 1 * M, 4 * M]

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.support.job_records import Records
+from tests.support.records.job_records import Records
 
 
 @pytest.fixture

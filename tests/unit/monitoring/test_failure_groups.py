@@ -20,7 +20,7 @@ from leaselib._monitoring.failures import (
     is_in_group,
 )
 from leaselib._monitoring.listing import JobListing
-from tests.support.mail import smtp_server
+from tests.support.servers.mail import smtp_server
 
 
 def group_sizes(errors):
@@ -105,7 +105,7 @@ def test_each_cause_in_sqlite_has_a_row():
 def test_each_cause_in_postgresql_has_a_row():
     import psycopg
 
-    from tests.support.postgres_servers import postgres_server
+    from tests.support.servers.postgres_servers import postgres_server
 
     with postgres_server() as server, psycopg.connect(server.url(), autocommit=True) as connection:
         assert group_sizes(database_errors(connection)) == [12] * 5

@@ -7,8 +7,8 @@ import pytest
 
 from leaselib import At, Every, Scheduler, overview
 from leaselib.testing import Simulation
-from tests.support import stored_runs
-from tests.support.instance_info import report_progress
+from tests.support.records import stored_runs
+from tests.support.records.instance_info import report_progress
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 

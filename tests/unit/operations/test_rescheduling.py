@@ -10,9 +10,9 @@ from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from leaselib.testing._clock import VirtualClock
-from tests.support.job_records import HOUR, START
-from tests.support.scripted_records import outage
-from tests.support.store_registry import ManualClock
+from tests.support.records.job_records import HOUR, START
+from tests.support.records.scripted_records import outage
+from tests.support.stores.store_registry import ManualClock
 
 FAR = At("2040-01-01T09:00:00Z")
 

@@ -10,7 +10,7 @@ import pytest
 from leaselib import At, Cron, Every, MemoryStore, Scheduler
 from leaselib.dashboard import dashboard
 from leaselib.testing import Simulation
-from tests.support.dashboard import allow_all, fetch, hidden_fields
+from tests.support.operators.dashboard import allow_all, fetch, hidden_fields
 
 NOON = "2030-03-13T12:00Z"  # A Wednesday.
 AT_10, AT_14 = Cron(hour=10), Cron(hour=14)

@@ -4,8 +4,8 @@ import pytest
 
 from leaselib import At, Every, StoreError
 from leaselib._leases.requests import Ping, UpdateJobMetadata
-from tests.support import stored_runs
-from tests.support.job_records import HOUR, START
+from tests.support.records import stored_runs
+from tests.support.records.job_records import HOUR, START
 
 LATER = At(START + HOUR)
 LOCKED = StoreError("The job is locked.", transient=True, locked=True, job="job")

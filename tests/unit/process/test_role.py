@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from leaselib._system.process import role
-from tests.support.fake_hosts import call_through, class_of
-from tests.support.runtime import WAIT_S, started
+from tests.support.hosts.fake_hosts import call_through, class_of
+from tests.support.schedulers.runtime import WAIT_S, started
 
 
 @pytest.mark.parametrize(("program", "is_child"), [("backup.py", True), ("gunicorn", False)])

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from leaselib._system.process import registry, signals
-from tests.support.fake_hosts import class_of, in_thread
+from tests.support.hosts.fake_hosts import class_of, in_thread
 
 
 @pytest.fixture(autouse=True)

@@ -8,7 +8,7 @@ from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.run_input import RunInput
 from leaselib._monitoring.reports.gaps import find_gaps
 from leaselib._util.clock import to_ms
-from tests.support import job_states
+from tests.support.records import job_states
 
 MINUTE_MS = 60_000
 TRIMMED = {"ran": [0, 0]}

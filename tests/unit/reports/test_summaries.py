@@ -15,7 +15,7 @@ from leaselib._monitoring.reports import handlers
 from leaselib._monitoring.reports.handlers import handler_summaries
 from leaselib._monitoring.reports.upcoming import upcoming_runs
 from leaselib._util.clock import to_ms
-from tests.support.job_records import HOUR, START, job_page
+from tests.support.records.job_records import HOUR, START, job_page
 
 
 def jobs_of(records):

@@ -9,7 +9,7 @@ from leaselib._monitoring.reports import survey
 from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH
 from leaselib._monitoring.reports.survey import ROSTER_TTL_MS, Surveyor
 from leaselib._operations.storage import JOBS_PER_QUERY
-from tests.support.job_records import HOUR, START
+from tests.support.records.job_records import HOUR, START
 
 LATER = At(START + HOUR)
 

@@ -12,8 +12,8 @@ import pytest
 from leaselib import At, ConfigurationError, Every, MemoryStore, StoreError, __version__
 from leaselib._leases.requests import GetRun, UpdateJobMetadata
 from leaselib._util.clock import SYSTEM, SystemClock, from_ms
-from tests.support import job_states
-from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started, thread_names
+from tests.support.records import job_states
+from tests.support.schedulers.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started, thread_names
 from tests.support.waiting import until
 
 DAY_MS = 86_400_000

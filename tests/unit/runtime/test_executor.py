@@ -12,7 +12,7 @@ from leaselib._engine.runtime.executor import ABORT_MESSAGES, BLOCKED_MESSAGE, C
 from leaselib._leases.requests import Heartbeat
 from leaselib._util.clock import SYSTEM
 from leaselib.testing import FakeContext, Simulation
-from tests.support.runtime import RARELY, WAIT_S, BlockingStore, run_once, started
+from tests.support.schedulers.runtime import RARELY, WAIT_S, BlockingStore, run_once, started
 from tests.support.waiting import until
 
 LONG_LEASE = {"lease": 3_000, "heartbeat": 600}

@@ -8,8 +8,8 @@ import pytest
 from leaselib import Scheduler
 from leaselib._system.process import fork, fork_guard, registry, role
 from leaselib._system.process.receipt import StartReceipt
-from tests.support.fake_hosts import call_through
-from tests.support.runtime import RARELY, WAIT_S, started
+from tests.support.hosts.fake_hosts import call_through
+from tests.support.schedulers.runtime import RARELY, WAIT_S, started
 from tests.support.waiting import until
 
 

@@ -10,7 +10,15 @@ from leaselib import MemoryStore, Scheduler, StoreError
 from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import GetJobStates, Heartbeat
 from leaselib._util.clock import SYSTEM, SystemClock
-from tests.support.runtime import RARELY, WAIT_S, BlockingStore, EventRecorder, run_once, started, thread_names
+from tests.support.schedulers.runtime import (
+    RARELY,
+    WAIT_S,
+    BlockingStore,
+    EventRecorder,
+    run_once,
+    started,
+    thread_names,
+)
 from tests.support.waiting import until
 
 

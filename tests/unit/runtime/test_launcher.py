@@ -9,7 +9,7 @@ import pytest
 
 from leaselib import Scheduler
 from leaselib._engine.runtime.launcher import MAX_JOBS_FOR_NEXT_SLOT
-from tests.support.runtime import RARELY, run_once
+from tests.support.schedulers.runtime import RARELY, run_once
 from tests.system.scripts import run_script
 
 SERVER = '''

@@ -6,7 +6,7 @@ from leaselib import MemoryStore, StoreError
 from leaselib._leases.records import ClaimRequest, ClaimResponse
 from leaselib._leases.requests import Heartbeat, Ping
 from leaselib._util.clock import SYSTEM
-from tests.support.runtime import WAIT_S, BlockingStore, started, thread_names
+from tests.support.schedulers.runtime import WAIT_S, BlockingStore, started, thread_names
 from tests.support.values import replace
 from tests.support.waiting import until
 

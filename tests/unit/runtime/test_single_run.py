@@ -7,7 +7,7 @@ import pytest
 from leaselib import MemoryStore, Scheduler
 from leaselib._engine.runtime.single_run import SingleRunEngine, load_job
 from leaselib._leases.records import JobState
-from tests.support.runtime import RARELY
+from tests.support.schedulers.runtime import RARELY
 
 
 class ShardedStore(MemoryStore):

@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import At
 from leaselib._engine.core import Timing
-from tests.support.runtime import WAIT_S, refuse_threads, started
+from tests.support.schedulers.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
 
 TIMING = Timing(poll_interval_ms=50)

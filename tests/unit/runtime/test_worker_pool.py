@@ -10,7 +10,7 @@ import pytest
 
 from leaselib._engine.runtime.worker_pool import WorkerPool
 from leaselib._util import threads
-from tests.support.runtime import WAIT_S, thread_names
+from tests.support.schedulers.runtime import WAIT_S, thread_names
 from tests.support.waiting import until
 
 

@@ -11,7 +11,7 @@ from leaselib import At, Every, MemoryStore, Scheduler, StoredJob
 from leaselib._engine.core import Timing
 from leaselib._engine.runtime import workers
 from leaselib._leases.requests import Finish
-from tests.support.runtime import WAIT_S, refuse_threads, run_once, started, thread_names
+from tests.support.schedulers.runtime import WAIT_S, refuse_threads, run_once, started, thread_names
 from tests.support.waiting import until
 
 

@@ -17,7 +17,7 @@ from leaselib import (
     Scheduler,
 )
 from leaselib.testing import FakeContext, Simulation
-from tests.support.runtime import (
+from tests.support.schedulers.runtime import (
     RARELY,
     run_once,
     started,

@@ -13,7 +13,7 @@ from leaselib._jobs.config.options import JobOptionsDict, StoredOptionsDict
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 from leaselib.testing._instance import NoJitter
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
 from tests.support.waiting import until
 
 SLOT = datetime(2090, 1, 1, tzinfo=UTC)

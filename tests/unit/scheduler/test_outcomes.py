@@ -14,7 +14,7 @@ import pytest
 from leaselib import MemoryStore, Scheduler
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import Simulation
-from tests.support.runtime import (
+from tests.support.schedulers.runtime import (
     RARELY,
     EventRecorder,
     run_once,

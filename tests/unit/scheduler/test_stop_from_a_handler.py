@@ -10,7 +10,7 @@ import pytest
 
 from leaselib import MemoryStore, Scheduler
 from leaselib._leases.requests import Finish
-from tests.support.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
+from tests.support.schedulers.runtime import RARELY, WAIT_S, BlockingStore, refuse_threads, started
 from tests.support.waiting import until
 
 

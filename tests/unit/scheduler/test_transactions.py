@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from leaselib import ConfigurationError, Scheduler, SQLiteStore
-from tests.support.runtime import (
+from tests.support.schedulers.runtime import (
     RARELY,
     EventRecorder,
 )

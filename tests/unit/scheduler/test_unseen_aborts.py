@@ -9,7 +9,7 @@ import pytest
 from leaselib import Aborted, At, Every, Scheduler, overview
 from leaselib.integrations.opentelemetry import span
 from leaselib.testing import Simulation
-from tests.support.runtime import RARELY, started
+from tests.support.schedulers.runtime import RARELY, started
 from tests.support.waiting import until
 
 LOOKS = {

@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import At, ConfigurationError, MemoryStore, Scheduler
 from leaselib.testing import FakeContext, Simulation
-from tests.support.transfer import export, load
+from tests.support.operators.transfer import export, load
 
 
 class Unreadable(dict):

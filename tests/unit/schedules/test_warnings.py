@@ -8,7 +8,7 @@ import pytest
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Schedule, Scheduler
 from leaselib.schedules import explain_schedule, parse_schedule, schedule_warnings
 from leaselib.testing import Simulation
-from tests.support.store_registry import ManualClock
+from tests.support.stores.store_registry import ManualClock
 
 PARIS = ZoneInfo("Europe/Paris")
 SKIPPED = datetime(2040, 3, 25, 2, 30, tzinfo=PARIS)

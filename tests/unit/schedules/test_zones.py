@@ -13,7 +13,7 @@ import pytz
 from leaselib import At, ConfigurationError, Cron, Every, MemoryStore, Scheduler
 from leaselib.schedules import _zones
 from leaselib.testing import Simulation
-from tests.support.transfer import export, load
+from tests.support.operators.transfer import export, load
 
 
 @pytest.mark.parametrize("name", ["utc", "Utc", "Z", "gmt", "etc/utc", "+00:00", "UTC+0"])

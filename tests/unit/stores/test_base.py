@@ -11,7 +11,7 @@ from leaselib.stores._memory import MemoryData, MemoryTable
 from leaselib.stores._table import execute_request
 from leaselib.stores.protocol import JobRecord
 from leaselib.testing import Simulation
-from tests.support.instance_info import register_instance
+from tests.support.records.instance_info import register_instance
 
 MALFORMED = StoreError("malformed", job="job")
 

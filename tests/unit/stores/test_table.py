@@ -3,7 +3,7 @@
 from leaselib import MemoryStore
 from leaselib._leases.requests import Finish, UpdateJobMetadata
 from leaselib._util.clock import to_ms
-from tests.support.sql_stores import claim_request, metadata_of
+from tests.support.stores.sql_stores import claim_request, metadata_of
 
 
 def test_successful_rerun_ends_the_failed_state_if_the_later_failure_is_no_longer_stored():

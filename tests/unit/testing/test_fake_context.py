@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import Aborted, ConfigurationError, RunContext
 from leaselib.testing import FakeContext
-from tests.support.job_states import M, run
+from tests.support.records.job_states import M, run
 
 
 def process_items(ctx):

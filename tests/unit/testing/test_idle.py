@@ -8,7 +8,7 @@ import pytest
 
 from leaselib import At, Cron, Every, Scheduler, StoreError
 from leaselib.testing import Simulation, _cluster
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
 
 JOBS = ("plain", "slow", "failing", "recurring")
 

@@ -4,7 +4,7 @@ import pytest
 
 from leaselib import At, Scheduler
 from leaselib.testing import Simulation
-from tests.support.transfer import export, load
+from tests.support.operators.transfer import export, load
 
 
 @pytest.mark.parametrize("reruns_before_the_export", [0, 1])

@@ -20,11 +20,11 @@ from leaselib._operations.transfer.importing import Importer
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
-from tests.support import stored_runs
-from tests.support.dashboard import fetch
-from tests.support.dashboards import dashboard
-from tests.support.job_records import HOUR, START
-from tests.support.transfer import export, load
+from tests.support.operators.dashboard import fetch
+from tests.support.operators.dashboards import dashboard
+from tests.support.operators.transfer import export, load
+from tests.support.records import stored_runs
+from tests.support.records.job_records import HOUR, START
 
 PAST = {
     ("cut-off", "unfinished"),

@@ -18,14 +18,14 @@ from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
 from leaselib._operations.transfer.importing import TURN_MS
 from leaselib._util.clock import from_ms, to_ms
-from tests.support.core_scenarios import SLOT_MS
 from tests.support.harness import Work, World, spec
-from tests.support.incidents import rerun_of_a_lost_slot
-from tests.support.instance_info import register_instance
-from tests.support.repairs import queue_missing
-from tests.support.store_registry import DEFAULT_STORES, STORES, ManualClock, chosen_stores
-from tests.support.stored_runs import claim, queued_slots, run, state_of
-from tests.support.transfer import export, load
+from tests.support.harness.core_scenarios import SLOT_MS
+from tests.support.harness.incidents import rerun_of_a_lost_slot
+from tests.support.operators.repairs import queue_missing
+from tests.support.operators.transfer import export, load
+from tests.support.records.instance_info import register_instance
+from tests.support.records.stored_runs import claim, queued_slots, run, state_of
+from tests.support.stores.store_registry import DEFAULT_STORES, STORES, ManualClock, chosen_stores
 from tests.support.waiting import until
 
 FUTURE = At("2090-01-01T00:00:00Z")

@@ -18,13 +18,13 @@ from leaselib._operations.transfer.items import JobItem, RunItem
 from leaselib._operations.transfer.job_import import is_restored, plan_restore
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
-from tests.support import incidents, stored_runs
-from tests.support.core_scenarios import SLOT_MS
-from tests.support.harness import Work
-from tests.support.job_records import HOUR, START
-from tests.support.job_states import NOW, M, job, lost, run
-from tests.support.scripted_records import malformed, outage
-from tests.support.transfer import export, load
+from tests.support.harness import Work, incidents
+from tests.support.harness.core_scenarios import SLOT_MS
+from tests.support.operators.transfer import export, load
+from tests.support.records import stored_runs
+from tests.support.records.job_records import HOUR, START
+from tests.support.records.job_states import NOW, M, job, lost, run
+from tests.support.records.scripted_records import malformed, outage
 
 
 def line(name="job", slot=START):

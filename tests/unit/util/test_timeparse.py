@@ -13,7 +13,7 @@ from leaselib import (
 from leaselib._util.formatting import format_iso, format_time
 from leaselib._util.parsing import ParseError
 from leaselib._util.timeparse import parse_datetime, parse_time, to_datetime
-from tests.support.cli import HOSTILE_TEXT
+from tests.support.operators.cli import HOSTILE_TEXT
 
 NOW = datetime(2026, 12, 22, 12, tzinfo=UTC)
 

@@ -11,7 +11,7 @@ import pytest
 
 from leaselib import Scheduler
 from leaselib._util import clock, threads, waits
-from tests.support.runtime import thread_names
+from tests.support.schedulers.runtime import thread_names
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has the waker.")

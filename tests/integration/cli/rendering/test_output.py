@@ -12,7 +12,7 @@ from leaselib._util.formatting import escape
 from leaselib.cli import _output
 from leaselib.cli._output import display_width
 from leaselib.cli._rendering.table import Row, format_table
-from tests.support.cli import AWKWARD_NAMES, HOSTILE_TEXT, assert_no_control_characters, lines_wider_than
+from tests.support.operators.cli import AWKWARD_NAMES, HOSTILE_TEXT, assert_no_control_characters, lines_wider_than
 
 
 def test_stored_control_characters_are_escaped(cli, db):

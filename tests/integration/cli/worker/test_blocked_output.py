@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 import pytest
 
 from leaselib import open_store
+from tests.support.hosts.web import Project
 from tests.support.waiting import until
-from tests.support.web import Project
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -11,10 +11,10 @@ from leaselib._leases import requests
 from leaselib.stores.redis._executor import ScriptExecutor
 from leaselib.stores.redis._indexes import checker, suspects, upkeep
 from leaselib.stores.redis._indexes import reader as reader_module
-from tests.support.claims import due, win
-from tests.support.redis_data import JOB_SET_KEY, count, find, job_on, put_due_job, update
-from tests.support.redis_servers import RedisCluster
-from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
+from tests.support.servers.redis_servers import RedisCluster
+from tests.support.servers.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
+from tests.support.stores.claims import due, win
+from tests.support.stores.redis_data import JOB_SET_KEY, count, find, job_on, put_due_job, update
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]

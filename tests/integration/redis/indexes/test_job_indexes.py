@@ -7,9 +7,9 @@ import pytest
 from leaselib._leases import requests
 from leaselib._leases.records import ClaimRequest
 from leaselib._util.clock import to_ms
-from tests.support.claims import due
-from tests.support.redis_data import assert_permanent, create_user, find, put_due_job, runs_key, update
-from tests.support.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
+from tests.support.servers.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua
+from tests.support.stores.claims import due
+from tests.support.stores.redis_data import assert_permanent, create_user, find, put_due_job, runs_key, update
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

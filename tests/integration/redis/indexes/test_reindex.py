@@ -10,8 +10,8 @@ from leaselib._leases import requests
 from leaselib.cli import _interaction, main
 from leaselib.stores.redis._errors import ACL_RULES, REINDEX_ACL_RULES
 from leaselib.stores.redis._indexes import reindex
-from tests.support.claims import due, win
-from tests.support.redis_data import (
+from tests.support.stores.claims import due, win
+from tests.support.stores.redis_data import (
     JOB_SET_KEY,
     LEASE_INDEX_KEY,
     assert_permanent,

@@ -14,8 +14,13 @@ from leaselib._leases.records import epoch_ms
 from leaselib._util.clock import to_ms
 from leaselib.stores.redis._indexes import upkeep
 from leaselib.stores.redis._transport import router
-from tests.support.claims import claim, due, win
-from tests.support.redis_data import (
+from tests.support.servers.redis_servers import (
+    ALL_LABELS,
+    RedisCluster,
+    program,
+)
+from tests.support.stores.claims import claim, due, win
+from tests.support.stores.redis_data import (
     EPOCH_KEY,
     JOB_SET_KEY,
     MILLISECOND,
@@ -28,11 +33,6 @@ from tests.support.redis_data import (
     scan,
     slots_key,
     succeeds,
-)
-from tests.support.redis_servers import (
-    ALL_LABELS,
-    RedisCluster,
-    program,
 )
 from tests.support.waiting import until
 

@@ -6,8 +6,8 @@ from functools import partial
 
 import pytest
 
-from tests.support.claims import assert_transient
-from tests.support.redis_servers import sentinel
+from tests.support.servers.redis_servers import sentinel
+from tests.support.stores.claims import assert_transient
 
 pytestmark = pytest.mark.system
 

@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
-from tests.support.claims import assert_transient, claim, due, win
-from tests.support.proxy import Proxy
+from tests.support.servers.proxy import Proxy
+from tests.support.stores.claims import assert_transient, claim, due, win
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

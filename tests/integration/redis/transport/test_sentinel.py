@@ -7,11 +7,11 @@ from functools import partial
 import pytest
 
 from leaselib import StoreError
-from tests.support.claims import assert_transient, claim, due, win
-from tests.support.deadlines import deadline
-from tests.support.ports import free_port
-from tests.support.proxy import Proxy
-from tests.support.redis_servers import RedisServer, knows_replica, replica_of, sentinel, wait_for_sync
+from tests.support.plugins.deadlines import deadline
+from tests.support.servers.ports import free_port
+from tests.support.servers.proxy import Proxy
+from tests.support.servers.redis_servers import RedisServer, knows_replica, replica_of, sentinel, wait_for_sync
+from tests.support.stores.claims import assert_transient, claim, due, win
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.system

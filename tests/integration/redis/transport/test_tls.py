@@ -11,10 +11,10 @@ from urllib.parse import quote
 import pytest
 
 from leaselib import StoreError
-from tests.support.claims import assert_transient
-from tests.support.redis_data import assert_permanent, exercise_store
-from tests.support.redis_servers import RedisCluster, program, sentinel
-from tests.support.redis_tls import Certificates, TlsProxy, tls_server
+from tests.support.servers.redis_servers import RedisCluster, program, sentinel
+from tests.support.servers.redis_tls import Certificates, TlsProxy, tls_server
+from tests.support.stores.claims import assert_transient
+from tests.support.stores.redis_data import assert_permanent, exercise_store
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]

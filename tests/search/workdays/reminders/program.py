@@ -14,9 +14,9 @@ from tests.search.workdays.plan import HEARTBEAT_MS, LEASE_MS, Definition
 from tests.search.workdays.program import CALM_MS, INSTANCE_LATENCY_S, ErrorLog, HandlerError
 from tests.search.workdays.reminders.plan import DAY_MS, DELAY_MS, TRIES, make_reminder_plan
 from tests.search.workdays.world import World, from_ms, now_ms, sleep_ms, wait_until
-from tests.support import virtual_threads
-from tests.support.deliberate_bug import install_deliberate_bug
-from tests.support.virtual_threads import KERNEL
+from tests.support.clocks import virtual_threads
+from tests.support.clocks.virtual_threads import KERNEL
+from tests.support.plugins.deliberate_bug import install_deliberate_bug
 
 
 class ReminderWorld(World):

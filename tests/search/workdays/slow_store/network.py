@@ -6,7 +6,7 @@ from contextlib import closing
 from random import Random
 
 from tests.search.workdays.world import World, now_ms, sleep_ms
-from tests.support.virtual_stores import REAL_TIMEOUT_S
+from tests.support.clocks.virtual_stores import REAL_TIMEOUT_S
 
 DEFAULT_LEASE_MS = 30_000
 QUICK_REPLY_MS = 20

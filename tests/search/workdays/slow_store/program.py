@@ -11,9 +11,9 @@ from tests.search.workdays.program import ErrorLog, HandlerError
 from tests.search.workdays.slow_store.network import SlowWorld
 from tests.search.workdays.slow_store.plan import DAY_MS, make_slow_store_plan
 from tests.search.workdays.world import now_ms, sleep_ms, to_ms
-from tests.support import virtual_threads
-from tests.support.deliberate_bug import install_deliberate_bug
-from tests.support.virtual_threads import KERNEL
+from tests.support.clocks import virtual_threads
+from tests.support.clocks.virtual_threads import KERNEL
+from tests.support.plugins.deliberate_bug import install_deliberate_bug
 
 
 class Site:

@@ -7,7 +7,7 @@ import pytest
 from leaselib import ConfigurationError
 from leaselib._system.hosts.django.commands import is_django_test, serves_requests
 from leaselib._system.process import starting
-from tests.support.fake_hosts import call_through, class_of
+from tests.support.hosts.fake_hosts import call_through, class_of
 
 COMMAND = "django.core.management:execute"
 

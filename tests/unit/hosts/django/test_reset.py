@@ -7,7 +7,7 @@ import pytest
 
 from leaselib._system.hosts.django import reset
 from leaselib._system.hosts.django.reset import initialize_again, watch_new_connections
-from tests.support.fake_hosts import in_thread
+from tests.support.hosts.fake_hosts import in_thread
 
 
 class Connection:

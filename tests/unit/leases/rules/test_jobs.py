@@ -7,7 +7,7 @@ import pytest
 from leaselib._leases import rules
 from leaselib._leases.records import JobRecord
 from leaselib._leases.rules.jobs import failures_to_read, may_have_run, record_end, record_trimmed, trimmed_ranges
-from tests.support.job_states import NOW, M, run
+from tests.support.records.job_states import NOW, M, run
 
 HOUR_MS = 3_600_000
 GAP_MS = rules.MIN_GAP_MS

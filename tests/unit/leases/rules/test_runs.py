@@ -4,7 +4,7 @@ import pytest
 
 from leaselib._leases.records import truncate_error
 from leaselib._leases.rules import runs
-from tests.support.job_states import NOW, M, run
+from tests.support.records.job_states import NOW, M, run
 
 RUNNING = run(M, "running", checkpoint="7")
 

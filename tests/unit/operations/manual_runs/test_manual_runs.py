@@ -13,9 +13,9 @@ from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.manual_runs.refusals import MAX_PENDING_REQUESTS
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
-from tests.support.fast_polling import override_timing
-from tests.support.instance_info import register_instance
-from tests.support.runtime import RARELY, WAIT_S
+from tests.support.records.instance_info import register_instance
+from tests.support.schedulers.fast_polling import override_timing
+from tests.support.schedulers.runtime import RARELY, WAIT_S
 from tests.support.waiting import until
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from leaselib import At, Every, MemoryStore
-from tests.support import stored_runs
-from tests.support.job_records import HOUR, START
-from tests.support.scripted_records import outage
+from tests.support.records import stored_runs
+from tests.support.records.job_records import HOUR, START
+from tests.support.records.scripted_records import outage
 
 LATER = At(START + HOUR)
 

@@ -9,7 +9,7 @@ from leaselib._engine.runtime.housekeeping.capacity import CapacityCheck
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from leaselib.stores._finding import Usage, warning
-from tests.support.job_records import Records
+from tests.support.records.job_records import Records
 
 
 class SmallStore(MemoryStore):

@@ -11,9 +11,9 @@ from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._jobs.definitions.registry import deletion, registrations_of
 from leaselib._leases.metadata import QUEUED_DEADLINE_MS
 from leaselib._util.clock import to_ms
-from tests.support.fast_polling import override_timing
 from tests.support.harness import World, spec
-from tests.support.job_records import HOUR, START, job_page
+from tests.support.records.job_records import HOUR, START, job_page
+from tests.support.schedulers.fast_polling import override_timing
 from tests.support.waiting import until
 
 

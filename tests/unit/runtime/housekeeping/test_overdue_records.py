@@ -11,7 +11,7 @@ from leaselib._engine.runtime.housekeeping.overdue import find_blocked, find_ove
 from leaselib._leases.metadata import LastSkip
 from leaselib._monitoring.listing import JobListing
 from leaselib._util.clock import to_ms
-from tests.support.job_records import HOUR, START, job_page
+from tests.support.records.job_records import HOUR, START, job_page
 
 
 def overdue_jobs(records):

@@ -15,9 +15,9 @@ from leaselib._leases.requests import GetJobStates, ListEntries, PutEntry, Updat
 from leaselib._monitoring import overdue_queries
 from leaselib._monitoring.definitions import MAX_FORMER_INSTANCES, define
 from leaselib._util.clock import from_ms, to_ms
-from tests.support import stored_runs
-from tests.support.job_records import HOUR, START
-from tests.support.job_states import NOW, ONE_OFF, M, job, registered, run, stored_job
+from tests.support.records import stored_runs
+from tests.support.records.job_records import HOUR, START
+from tests.support.records.job_states import NOW, ONE_OFF, M, job, registered, run, stored_job
 
 
 def put_expired(records, name="job", status="success", **changes):

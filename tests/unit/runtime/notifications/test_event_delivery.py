@@ -23,7 +23,7 @@ from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib.events import EVENT_NAMES
 from leaselib.stores import MemoryStore
-from tests.support.tiers import release_except
+from tests.support.plugins.tiers import release_except
 
 
 def event(name="success", **fields):

@@ -2,7 +2,7 @@
 
 from leaselib._engine.runtime.notifications.event_delivery import build_event
 from leaselib._engine.runtime.notifications.overdue_summary import OverdueSummary
-from tests.support.job_records import START
+from tests.support.records.job_records import START
 
 
 def add(summary, count, handler="mail", cause="Nobody runs it."):

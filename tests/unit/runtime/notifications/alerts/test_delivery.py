@@ -10,7 +10,7 @@ from leaselib._engine.runtime.notifications.alerts.texts import Incident
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries
 from leaselib.events import Event
-from tests.support.runtime import WAIT_S, refuse_threads, started
+from tests.support.schedulers.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
 
 QUICK_STOP = {"flush_ms": 1, "join_ms": 0}

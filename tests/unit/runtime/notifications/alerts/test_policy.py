@@ -26,10 +26,10 @@ from leaselib._leases.requests import ListEntries, PutEntry
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
 from leaselib._util import clock
 from leaselib.stores import Finding
-from tests.support import stored_runs
-from tests.support.job_records import START
-from tests.support.job_states import M, run
-from tests.support.scripted_records import ALWAYS, outage
+from tests.support.records import stored_runs
+from tests.support.records.job_records import START
+from tests.support.records.job_states import M, run
+from tests.support.records.scripted_records import ALWAYS, outage
 
 
 class Instance:

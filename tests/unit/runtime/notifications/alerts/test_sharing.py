@@ -17,8 +17,8 @@ from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from leaselib.dashboard import dashboard
 from leaselib.testing import Simulation
-from tests.support.dashboard import allow_all, fetch
-from tests.support.runtime import WAIT_S, started
+from tests.support.operators.dashboard import allow_all, fetch
+from tests.support.schedulers.runtime import WAIT_S, started
 from tests.support.waiting import until
 from tests.unit.runtime.notifications.alerts.alerts import look_for_unsent_alerts
 

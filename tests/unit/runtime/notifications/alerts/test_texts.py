@@ -13,8 +13,8 @@ from leaselib._engine.runtime.notifications.alerts.texts import Incident, build_
 from leaselib._jobs.wording.exception_text import capture_failure
 from leaselib._jobs.wording.missing_work import NEEDS_NO_RERUN
 from leaselib._leases.records import IMPORT_RUNNER
-from tests.support.job_records import START
-from tests.support.job_states import M, run
+from tests.support.records.job_records import START
+from tests.support.records.job_states import M, run
 
 
 def alert_for(name, reason=None, *, error=None, failure=None, record=None, handler=None):

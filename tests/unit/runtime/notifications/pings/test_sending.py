@@ -29,7 +29,7 @@ from leaselib._leases.run_input import RunInput
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support.programs import PROJECT_ROOT
-from tests.support.runtime import RARELY, started
+from tests.support.schedulers.runtime import RARELY, started
 from tests.support.waiting import until
 
 FAST_RETRIES = {"ping_retry_delays_s": (0.01, 0.01, 0.01)}

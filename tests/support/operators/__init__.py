@@ -1,0 +1,1 @@
+"""Use the CLI, the dashboard, repairs and exports as an operator does."""

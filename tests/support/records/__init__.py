@@ -1,0 +1,1 @@
+"""Build jobs, runs, arguments and errors by hand, without starting an instance."""

@@ -1,0 +1,1 @@
+"""Run real, threaded schedulers in the test's own process."""

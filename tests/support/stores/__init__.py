@@ -1,0 +1,1 @@
+"""Provide the stores that tests run against, and inspect their keys and tables."""
