@@ -20,6 +20,9 @@ STORES_AND_FRAMEWORKS = (
     "tests/integration/redis/",
     "tests/integration/sqlite/",
     "tests/lease_rules/",
+    "tests/pauses/contract/",
+    "tests/transactions/postgres/",
+    "tests/transactions/sqlite/",
 )
 WHOLE_SITES = (
     "tests/integration/frameworks/test_example_",

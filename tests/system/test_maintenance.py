@@ -9,10 +9,10 @@ import redis
 from leaselib import Every, Scheduler, StoreError, open_store
 from leaselib.cli import main
 from tests.docs import pages
+from tests.restores.backups.procedures import switch_stores
 from tests.support.servers.postgres_servers import majors, postgres_server
 from tests.support.servers.redis_servers import RedisServer
 from tests.support.waiting import until
-from tests.system.backups.procedures import switch_stores
 
 pytestmark = [pytest.mark.release, pytest.mark.system]
 

@@ -1,0 +1,1 @@
+"""Jobs and outcomes that commit or roll back with the application's own transactions."""

@@ -25,7 +25,7 @@ and SQL implementations with it, request by request. Comments refer to the rules
    that the failing test then prints.
 4. For a new claim field or skip reason, `tests/compat/test_rules_agree.py` shows each place that lacks it.
 5. Add a test to `tests/lease_rules`, and run
-   `pytest --slow tests/search/random_operations tests/lease_rules tests/contract tests/compat`.
+   `pytest --slow tests/search/random_operations tests/lease_rules tests/contract tests/pauses/contract tests/compat`.
 """
 
 from leaselib._leases.rules.claims import ClaimSnapshot, Decision, decide_claim, preview_claim

@@ -5,9 +5,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from leaselib import At, Every, Scheduler
+from tests.restores.backups.manual import EMPTIED_WITH_TABLES
+from tests.restores.backups.procedures import RestoreOperator, before_release
 from tests.support.waiting import until
-from tests.system.backups.manual import EMPTIED_WITH_TABLES
-from tests.system.backups.procedures import RestoreOperator, before_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

@@ -5,11 +5,7 @@ import shutil
 from pathlib import Path
 
 from tests.docs import pages
-from tests.support.programs import require_program
-from tests.support.servers import redis_servers
-from tests.support.servers.postgres_servers import need_binaries, postgres_server
-from tests.support.waiting import until
-from tests.system.backups.manual import (
+from tests.restores.backups.manual import (
     PAGE,
     backup_commands,
     copy_commands,
@@ -18,6 +14,10 @@ from tests.system.backups.manual import (
     run_shell,
     table_row,
 )
+from tests.support.programs import require_program
+from tests.support.servers import redis_servers
+from tests.support.servers.postgres_servers import need_binaries, postgres_server
+from tests.support.waiting import until
 
 
 def check(result):

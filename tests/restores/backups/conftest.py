@@ -2,7 +2,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.system.backups.databases import ExportFile, PostgresDatabase, RedisDatabase, SQLiteDatabase
+from tests.restores.backups.databases import ExportFile, PostgresDatabase, RedisDatabase, SQLiteDatabase
+from tests.system.conftest import pytest_generate_tests  # noqa: F401  # It selects the stores for `cluster_store`.
 
 
 @pytest.fixture

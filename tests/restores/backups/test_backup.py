@@ -9,17 +9,17 @@ import pytest
 from leaselib import At, Cron, Every, Scheduler, open_store
 from leaselib.cli import main
 from tests.docs import pages
-from tests.support.stores.postgres_schemas import run_released_script
-from tests.support.waiting import until
-from tests.system.backups.databases import (
+from tests.restores.backups.databases import (
     ClusterDatabase,
     ExportFile,
     PostgresDatabase,
     SentinelDatabase,
     SQLiteDatabase,
 )
-from tests.system.backups.manual import PAGE
-from tests.system.backups.procedures import Operator, RestoreOperator
+from tests.restores.backups.manual import PAGE
+from tests.restores.backups.procedures import Operator, RestoreOperator
+from tests.support.stores.postgres_schemas import run_released_script
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

@@ -11,8 +11,8 @@ from leaselib import open_store
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
 from tests.docs import pages
-from tests.system.backups.databases import ExportFile
-from tests.system.backups.manual import (
+from tests.restores.backups.databases import ExportFile
+from tests.restores.backups.manual import (
     EMPTIED_WITH_TABLES,
     PAGE,
     block_commands,

@@ -11,9 +11,9 @@ import pytest
 
 from leaselib import At, open_store
 from tests.docs import pages
+from tests.restores.backups.databases import ClusterDatabase, ExportFile, SQLiteDatabase
+from tests.restores.backups.manual import PAGE, backup_commands, restore_commands, run_command, run_shell, section
 from tests.support.waiting import until
-from tests.system.backups.databases import ClusterDatabase, ExportFile, SQLiteDatabase
-from tests.system.backups.manual import PAGE, backup_commands, restore_commands, run_command, run_shell, section
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

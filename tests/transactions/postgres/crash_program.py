@@ -1,6 +1,6 @@
 """Complete a fixed set of runs while runner processes kill or freeze themselves at random points.
 
-Usage: python -m tests.integration.postgres.crash_program URL. The program prints one line for each notable event.
+Usage: python -m tests.transactions.postgres.crash_program URL. The program prints one line for each notable event.
 """
 
 import itertools

@@ -9,10 +9,10 @@ import pytest
 
 from leaselib import At, Every, Scheduler, open_store
 from tests.docs import pages
+from tests.restores.backups.databases import ExportFile, PostgresDatabase, check
+from tests.restores.backups.manual import EMPTIED_WITH_TABLES, PAGE, section
+from tests.restores.backups.procedures import RESTORING, RestoreOperator, before_release, restore_together
 from tests.support.waiting import until
-from tests.system.backups.databases import ExportFile, PostgresDatabase, check
-from tests.system.backups.manual import EMPTIED_WITH_TABLES, PAGE, section
-from tests.system.backups.procedures import RESTORING, RestoreOperator, before_release, restore_together
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

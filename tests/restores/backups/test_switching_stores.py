@@ -9,9 +9,9 @@ import pytest
 
 from leaselib import At, Every, Scheduler, overview
 from tests.docs import pages
+from tests.restores.backups.manual import run_command, section
+from tests.restores.backups.procedures import Operator, switch_stores
 from tests.support.waiting import until
-from tests.system.backups.manual import run_command, section
-from tests.system.backups.procedures import Operator, switch_stores
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 

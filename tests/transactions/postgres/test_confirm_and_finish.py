@@ -18,7 +18,6 @@ from leaselib import At, ConfigurationError, Scheduler
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import VERSION, grants_sql
 from leaselib.stores.postgres._codec import encode_batch
-from tests.integration.postgres import crash_program
 from tests.support.plugins.deadlines import deadline
 from tests.support.programs import PROJECT_ROOT
 from tests.support.stores.sql_stores import (
@@ -29,6 +28,7 @@ from tests.support.stores.sql_stores import (
     start_run,
 )
 from tests.support.waiting import until
+from tests.transactions.postgres import crash_program
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

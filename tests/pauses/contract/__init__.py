@@ -1,0 +1,1 @@
+"""What every store must do for pauses. The folder's name selects the same stores as in `tests/contract`."""

@@ -1,0 +1,1 @@
+"""What a pause does to the slots and runs of running instances."""

@@ -1,0 +1,1 @@
+"""Backups, `leaselib restore` and `leaselib review`, and stores that have gone back in time."""

@@ -1,0 +1,5 @@
+"""The same fixtures as in the other tests of the CLI."""
+
+from tests.integration.cli.conftest import cli, db
+
+__all__ = ["cli", "db"]
