@@ -2,7 +2,10 @@
 
 import pytest
 
+from leaselib._jobs.fleet.members import Fleet
 from leaselib._jobs.pauses.effects import covered_from_ms, is_paused, next_run_ms, pause_end_ms, paused_periods
+from leaselib._jobs.pauses.entries import PausesByHandler
+from leaselib._leases.formats.entries import Entry
 from leaselib._leases.metadata import Pause
 from leaselib._leases.rules import MIN_TIME_MS
 from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job
@@ -58,3 +61,10 @@ def test_pause_of_a_handler_without_a_slot_in_it_skips_nothing(schedule, last):
 )
 def test_next_run_after_a_pause_needs_a_later_slot_unless_the_last_one_waits(schedule, last_slot_waits, expected_ms):
     assert next_run_ms(schedule, 8 * M, [pause(M, AHEAD)], NOW, last_slot_waits=last_slot_waits) == expected_ms
+
+
+def test_ended_pause_of_a_handler_is_not_listed():
+    pauses = {"send": Pause(None, 0, "ann", ""), "sync": Pause(M, 0, "ann", "")}
+    entries = [Entry(handler, 0, pause.encode()) for handler, pause in pauses.items()]
+    assert list(Fleet([], PausesByHandler(entries)).paused_handlers(NOW)) == ["send"]
+    assert Fleet([]).paused_handlers(NOW) == {}

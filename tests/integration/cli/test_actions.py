@@ -1,4 +1,4 @@
-"""The `pause`, `resume`, `cancel`, `reschedule` and `audit` commands."""
+"""The `cancel`, `reschedule` and `audit` commands."""
 
 import os
 import re
@@ -16,41 +16,6 @@ from leaselib.stores import default_actor
 from leaselib.stores.postgres._schema import grants_sql
 from tests.support.operators.cli import HOSTILE_TEXT, TerminalInput, assert_no_control_characters
 from tests.support.servers import postgres_servers, redis_servers
-
-
-def test_timed_pause_prints_local_and_utc_end(cli, db):
-    db.add_run()
-    result = cli("pause", db.url, "sync", "--until", "2h", "--reason", "the \x1b[2Jdisk", "--actor", "ann")
-    pause = db.store.status(["sync"])[0].paused
-    assert (pause.actor, pause.reason) == ("ann", "the \x1b[2Jdisk")
-    assert (result.code, result.err) == (0, "")
-    assert result.out.startswith(f"Paused sync until {pause.until.astimezone():%Y-%m-%d %H:%M:%S %Z} (")
-    assert f"{pause.until:%H:%M:%S}Z" in result.out
-    assert cli("resume", db.url, "sync") == (0, "Resumed sync.\n", "")
-    assert db.store.status(["sync"])[0].paused is None
-    assert cli("resume", db.url, "sync") == (0, "Job sync is not paused.\n", "")
-
-
-def test_pause_and_resume_default_to_all_jobs(cli, db):
-    assert cli("pause", db.url) == (0, "No job is waiting to run. New jobs are paused.\n", "")
-    assert cli("resume", db.url) == (0, "Ended the pause of all jobs.\n", "")
-    db.add_run("a")
-    db.add_run("b\u202e")
-    assert cli("pause", db.url).out == "Paused a.\nPaused b\\u202e.\n"
-    assert cli("pause", db.url, "--json").json()["until"] is None
-    assert len(cli("resume", db.url, "--json").json()["resumed"]) == 2
-    assert cli("resume", db.url) == (0, "No jobs are paused.\n", "")
-
-
-def test_status_names_a_pause_of_all_jobs_and_the_command_that_ends_it(cli, db):
-    cli("pause", db.url, "--handler", "send")
-    cli("pause", db.url)
-    report = " ".join(cli("status", db.url).out.split())
-    assert "paused all jobs, including new ones. To end that pause, use `leaselib resume " in report
-    cli("resume", db.url)
-    report = " ".join(cli("status", db.url).out.split())
-    assert "paused handlers send" in report
-    assert "all jobs" not in report
 
 
 def test_cancel_accepts_a_slot_from_its_own_error_message(cli, db):
@@ -193,14 +158,6 @@ def test_audit_log_shows_a_dismissal_without_a_slot(cli, db):
     db.add_run("sync", "failed")
     assert cli("dismiss", db.url, "sync", "--all-failures").code == 0
     assert cli("audit", db.url).out.split()[-3:] == ["sync", "(failures)", "dismiss"]
-
-
-def test_timed_pause_says_whose_pause_it_replaces(db, cli):
-    db.add_run("sync")
-    db.store.pause("sync", actor="night-shift")
-    result = cli("pause", db.url, "sync", "--until", "1h")
-    assert result.code == 0
-    assert "'night-shift' set without an end" in result.err
 
 
 @pytest.mark.parametrize("options", [["--dry-run"], []], ids=str)

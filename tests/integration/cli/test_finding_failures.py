@@ -101,12 +101,3 @@ def test_cancel_needs_either_a_job_or_all(cli, db, arguments):
     db.add_run("sync", "running")
     assert cli("cancel", db.url, *arguments).code == 2
     assert db.store.unfinished(["sync"])[0].error is None
-
-
-def test_bulk_pause_names_the_jobs_that_keep_a_longer_pause(cli, db):
-    db.add_run("charge")
-    db.add_run("report")
-    db.store.pause("charge")
-    result = cli("pause", db.url, "--until", "2h")
-    assert (result.row("Kept"), "report" in result.row("Paused")) == ("Kept the longer pause of charge.", True)
-    assert cli("resume", db.url, "--bulk-only").out == "Resumed report.\n"

@@ -42,3 +42,9 @@ def test_future_resume_or_reset_does_not_block_after_a_clock_correction(driver: 
     assert driver.win(0.1)
     update_metadata(driver, paused=[tomorrow_ms + 1, tomorrow_ms, ACTOR, ""])
     assert driver.claim(0.2, overlap="allow").outcome == "paused"
+
+
+def test_pause_until_the_latest_allowed_year_can_be_resumed(driver: StoreDriver) -> None:
+    driver.complete()
+    driver.store.pause(JOB, until=driver.base.replace(year=9998, day=1))
+    assert driver.store.resume(JOB) == [JOB]

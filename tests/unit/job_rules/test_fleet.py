@@ -6,10 +6,8 @@ from dataclasses import replace
 import pytest
 
 from leaselib._jobs.fleet.members import Fleet
-from leaselib._jobs.pauses.entries import PausesByHandler
 from leaselib._leases.formats.entries import Entry, short_digest
 from leaselib._leases.formats.presence import Instance, InstanceInfo
-from leaselib._leases.metadata import Pause
 from leaselib._util.clock import from_ms
 from leaselib.stores._instances import Registry, build_instances
 from tests.support.records.job_states import NOW, M, registered
@@ -33,13 +31,6 @@ def test_workers_and_hung_calls_count_only_on_running_instances():
     busy = instance(busy_workers=3, blocked=("job", "handler:send"))
     fleet = Fleet([busy, instance(1), instance(2, alive=False, busy_workers=1, blocked=("other",))])
     assert (fleet.workers, fleet.hung()) == ((3, 8), (["job"], ["send"]))
-
-
-def test_ended_pause_of_a_handler_is_not_listed():
-    pauses = {"send": Pause(None, 0, "ann", ""), "sync": Pause(M, 0, "ann", "")}
-    entries = [Entry(handler, 0, pause.encode()) for handler, pause in pauses.items()]
-    assert list(Fleet([], PausesByHandler(entries)).paused_handlers(NOW)) == ["send"]
-    assert Fleet([]).paused_handlers(NOW) == {}
 
 
 def test_own_registration_overrides_that_of_the_group():

@@ -1,1 +1,1 @@
-"""Tests of leaselib._operations.transfer: export, import and restore."""
+"""Tests of leaselib._operations.transfer: export and import. Those of restores are in `restores`."""
