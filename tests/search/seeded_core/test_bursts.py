@@ -1,27 +1,13 @@
 """The guarantees hold under random faults while instances drop the claims that a preview has refused."""
 
-from dataclasses import replace
-from random import Random
-
 import pytest
 
 from leaselib._engine.core.claims.previews import Contention
-from tests.search.seeded_core import generator, runner
+from tests.search.seeded_core import runner
+from tests.search.seeded_core.bursts import burst_plan
 from tests.search.seeded_core.real_store import check_plan_on
 from tests.search.seeded_core.timeline import relative_times
 from tests.support.stores.store_registry import STORES
-
-JOB_COUNT = 8
-
-
-def burst_plan(seed):
-    """Return a plan in which more jobs are due together than an instance has workers."""
-    rng = Random(f"burst-{seed}")
-    job = generator._random_job(rng, "job")
-    job = replace(job, max_duration_ms=rng.choice((50, job.interval_ms // 4)))
-    jobs = tuple(replace(job, name=f"job-{number}") for number in range(JOB_COUNT))
-    plan = replace(generator._base_plan(rng, seed, jobs, size=4), workers=rng.choice((2, 4)), shard="")
-    return generator._with_random_faults(rng, plan)
 
 
 @pytest.fixture

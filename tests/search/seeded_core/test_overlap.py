@@ -8,8 +8,8 @@ import pytest
 
 from leaselib._engine.core import Coordinator
 from tests.search.seeded_core import generator
+from tests.search.seeded_core.bursts import burst_plan
 from tests.search.seeded_core.checks import check_plan
-from tests.search.seeded_core.test_bursts import burst_plan
 from tests.search.seeded_core.timeline import relative_times
 
 
