@@ -1,4 +1,7 @@
-"""How type checkers see a function that `@scheduler.handler` has given `enqueue` and `using`. Only they import this."""
+"""How type checkers see a function that `@scheduler.handler` has given `enqueue` and `using`.
+
+Only annotations use this module, so a program loads it only if it inspects them.
+"""
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
