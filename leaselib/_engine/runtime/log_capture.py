@@ -78,10 +78,9 @@ _attachment = _Attachment()
 @observer
 def capture_logs(tail: deque[LogLine]) -> Observation:
     """Append the records that the current thread emits to `tail`."""
-    token = _current_tail.set(tail)
     _attachment.attach()
     try:
-        yield
+        with _current_tail.set(tail):
+            yield
     finally:
         _attachment.detach()
-        _current_tail.reset(token)

@@ -92,7 +92,7 @@ class EarlyExitHint:
     def _warn(self) -> None:
         is_early = clock.SYSTEM.boot_ms() - self._started_ms < EARLY_EXIT_MS
         has_run_a_job = any(thread.name.startswith(f"{threads.PREFIX}worker") for thread in threading.enumerate())
-        has_crashed = hasattr(sys, "last_value")
+        has_crashed = hasattr(sys, "last_exc")
         if has_run_a_job or has_crashed or is_interactive():
             return
         if is_early:

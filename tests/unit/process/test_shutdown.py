@@ -39,7 +39,7 @@ def test_schedulers_stop_only_when_the_application_no_longer_serves(fake_host, m
 @pytest.mark.parametrize("is_console", [True, False])
 def test_console_that_ends_right_after_the_start_gets_no_hint(monkeypatch, caplog, is_console):
     monkeypatch.setattr(shutdown, "clock", mock.Mock(**{"SYSTEM.boot_ms.return_value": 0}))
-    for name in ("last_value", "ps1"):
+    for name in ("last_exc", "ps1"):
         monkeypatch.delattr(sys, name, raising=False)
     if is_console:
         monkeypatch.setattr(sys, "ps1", ">>> ", raising=False)
