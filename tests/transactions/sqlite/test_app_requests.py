@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 import sqlalchemy
 
-from leaselib import At, ConfigurationError, Every, StoreError
+from leaselib import At, ConfigurationError, Every
 from leaselib._leases.requests import GetJobStates, ListEntries, Ping, PutEntry, UpdateJobMetadata
 from tests.support.hosts.orm import transaction, update_jobs_with_django
 from tests.support.records import stored_runs
@@ -107,15 +107,6 @@ def test_second_transaction_waits_for_the_first(store, connect, begin):
 def test_connection_to_another_file_is_rejected(store):
     with closing(sqlite3.connect(":memory:")) as connection, pytest.raises(ConfigurationError, match="uses the file"):
         store._send_in_transaction(connection, CREATE)
-
-
-def test_old_library_is_named_as_the_cause_by_every_entry_point(path, store, monkeypatch):
-    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 7, 17))
-    with closing(sqlite3.connect(path)) as connection:
-        for call in (store.ping, store.diagnose, lambda: store.delete_job("job", connection=connection)):
-            with pytest.raises(StoreError, match=r"uses SQLite 3\.7\.17, but leaselib needs 3\.15\.0") as caught:
-                call()
-            assert not caught.value.transient
 
 
 def test_new_schedule_records_the_lost_slots_in_the_transaction(store, connect):

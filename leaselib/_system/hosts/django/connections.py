@@ -90,20 +90,12 @@ def close_django_connections() -> None:
     databases = getattr(sys.modules.get("django.db"), "connections", None)
     with _logging_errors():
         if databases is not None and uses_django() and not _is_thread_of_test():
-            _close_all(databases)
+            databases.close_all()
     for cache in cache_clients().values():
         with _logging_errors():
             if not any(base.__module__.startswith(_CACHES_WITH_SHARED_POOLS) for base in type(cache).__mro__):
                 cache.close()
             _disconnect_redis(cache)
-
-
-def _close_all(databases: Any) -> None:
-    if hasattr(databases, "close_all"):
-        databases.close_all()
-        return
-    for connection in existing_connections(databases):
-        connection.close()
 
 
 def cache_clients() -> dict[str, Any]:
