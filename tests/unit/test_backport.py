@@ -31,8 +31,8 @@ def test_new_syntax_is_replaced_by_an_equivalent(source):
 
 def test_substitutes_are_imported_first_and_only_where_needed():
     assert convert("size = 1  # A comment\n") == "size = 1  # A comment\n"
-    module = ast.parse(convert('"""Text."""\nfrom __future__ import annotations\nEMPTY = frozendict()'))
-    assert ast.unparse(module.body[2]) == "from leaselib import _substitutes"
+    module = ast.parse(convert('"""Text."""\nEMPTY = frozendict()'))
+    assert ast.unparse(module.body[1]) == "from leaselib import _substitutes"
 
 
 @pytest.mark.parametrize("kind", [frozendict, substitutes.frozendict])

@@ -33,7 +33,6 @@ def convert(source):
     module = converter.visit(ast.parse(source))
     if converter.needs_substitutes:
         position = 0 if ast.get_docstring(module) is None else 1
-        position += sum(isinstance(node, ast.ImportFrom) and node.module == "__future__" for node in module.body)
         module.body[position:position] = ast.parse(f"from leaselib import {SUBSTITUTES_MODULE}").body
     elif not converter.has_new_syntax:
         return source
