@@ -13,6 +13,7 @@ from typing import NamedTuple
 from leaselib._leases.records import JobState, optional_time
 from leaselib._leases.requests import FindJobs, FoundJobs
 from leaselib._leases.rules.indexes import due_index_times
+from leaselib._missing import doubt
 from leaselib._monitoring.listing import MAX_VERIFIED_JOBS, SAMPLE_LIMIT, JobCount, JobListing, Records
 from leaselib._monitoring.phases import Tab, has_failed, is_in_due_index
 
@@ -26,6 +27,7 @@ class HandlerCounts(NamedTuple):
     running: JobCount
     failed: JobCount
     failed_or_running_again: JobCount
+    in_doubt: JobCount
 
 
 class ExceptionalJobs:
@@ -38,6 +40,7 @@ class ExceptionalJobs:
         self._may_omit_running = listing.sample("running").capped
         is_all_paused = listing.has_unindexed_held_jobs or listing.fleet.handler_pauses.active_hold(listing.now_ms)
         self._may_omit_due = unindexed.capped and bool(is_all_paused)
+        self._in_doubt = Counter(record.facts.handler for record in unindexed.records if doubt.of_job(record))
         self._by_handler: dict[str, list[JobState]] = defaultdict(list)
         for record in {record.job: record for record in (*unindexed.records, *failed.records)}.values():
             if record.facts.handler is not None and listing.phase_of(record).tab != "finished":
@@ -67,6 +70,7 @@ class ExceptionalJobs:
             running=JobCount(tabs["running"], self._may_omit_running),
             failed=JobCount(tabs["failed"], self._may_omit_failed),
             failed_or_running_again=JobCount(sum(map(has_failed, records)), self._may_omit_failed),
+            in_doubt=JobCount(self._in_doubt[handler], self._may_omit_waiting),
         )
 
 

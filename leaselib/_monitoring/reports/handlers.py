@@ -29,6 +29,7 @@ class HandlerSummary:
         running: The jobs that an instance is running.
         failed: The jobs whose last run did not succeed or was missed, unless they are running again.
         failed_or_running_again: The same with those jobs. A metric needs this, so that a run does not end its alert.
+        in_doubt: The jobs with work that awaits the review of a restore.
         paused: The handler's own pause or that of all jobs, whichever ends last.
         own_pause: The handler's own pause.
         all_jobs_paused: The pause of all jobs, unless the handler is exempt from it.
@@ -46,6 +47,7 @@ class HandlerSummary:
     running: JobCount
     failed: JobCount
     failed_or_running_again: JobCount
+    in_doubt: JobCount
     paused: Override | None
     own_pause: Override | None
     all_jobs_paused: Override | None

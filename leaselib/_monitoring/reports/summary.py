@@ -40,7 +40,8 @@ class Survey:
         handlers: The handlers that are known, whether or not any of their jobs were read.
         may_hide_problems: Whether a job that was not read may have a problem that the summary does not show.
         may_omit_held_jobs: Whether any handler may have more waiting jobs than were read or counted, because a pause
-            of all jobs or a restore has taken them out of its index.
+            of all jobs has taken them out of its index.
+        may_omit_jobs_in_doubt: The same for the jobs that a restore holds.
     """
 
     jobs: Sequence[JobView]
@@ -50,6 +51,7 @@ class Survey:
     handlers: Collection[str] = ()
     may_hide_problems: bool = False
     may_omit_held_jobs: bool = False
+    may_omit_jobs_in_doubt: bool = False
 
     def verify_failed(self, counts: Counts) -> Counts:
         """Return the counts without those jobs of the index `failed` that turned out not to have failed when read.
@@ -67,7 +69,8 @@ class Survey:
         waiting = sum(job._phase.tab == "waiting" for job in jobs)
         backlog = self.backlogs.get(handler, JobCount(0))
         unread = max(0, backlog.value - sum(job._is_in_due_index for job in jobs))
-        return JobCount(waiting + unread, capped=backlog.capped or self.may_omit_held_jobs)
+        may_omit_jobs = self.may_omit_held_jobs or self.may_omit_jobs_in_doubt
+        return JobCount(waiting + unread, capped=backlog.capped or may_omit_jobs)
 
     def count(self, jobs: Sequence[JobView], status: Status) -> JobCount:
         """Count the jobs in a state, given those among them that were read."""
@@ -136,6 +139,7 @@ class HandlerRow:
         last_start: When the latest run started, if all jobs were read.
         next: The earliest slot to come.
         may_hide_tries: Whether no group has a waiting try, but the jobs that were not read may have some.
+        may_hide_doubt: Whether a restore may hold jobs that were not read.
     """
 
     name: str
@@ -145,6 +149,7 @@ class HandlerRow:
     last_start: datetime | None
     next: datetime | None
     may_hide_tries: bool = False
+    may_hide_doubt: bool = False
 
     @property
     def status(self) -> Status:
@@ -160,14 +165,15 @@ class HandlerRow:
             others_will_run = self.waiting.value and not (is_stopped or is_only_paused)
             if group.status <= Status.RUNNING or not (others_will_run or group.status in _CLOSED):
                 return group.status
-        if self.waiting.value:
+        if self.waiting.value or self.may_hide_doubt:
             return Status.WAITING
         return Status.PAUSED if self.waiting.capped else Status.FINISHED  # See `Survey.may_omit_held_jobs`.
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether the handler has no work. Unlike a finished handler, it may have no jobs: not all jobs were read."""
-        return self.status is Status.FINISHED and self.total is None
+    def describe_status(self) -> str:
+        """Return the label of `status`. If not all jobs were read, a handler without work may have no finished jobs."""
+        if self.status is Status.WAITING and not self.waiting.value:
+            return "idle or in doubt"
+        return "idle" if self.status is Status.FINISHED and self.total is None else self.status.label
 
     def describe_size(self) -> str:
         """Return text such as `304 stored jobs, 290 waiting`."""
@@ -200,18 +206,15 @@ def summarize(survey: Survey, now: datetime, *, folds_one_offs: bool = False) ->
         if folded:
             rows.append(_handler_row(handler, folded, survey, now))
     rows.sort(key=lambda row: _rank(row, now))
-    return [*rows, *_idle_handler_rows(survey)]
+    return [*rows, *_idle_handler_rows(survey, now)]
 
 
-def _idle_handler_rows(survey: Survey) -> list[HandlerRow]:
+def _idle_handler_rows(survey: Survey, now: datetime) -> list[HandlerRow]:
     """Return a row for each handler that can only have finished jobs, if the store was too large to read those."""
     if survey.is_complete:
         return []
     idle = set(survey.handlers) - {job.handler for job in survey.jobs}
-    return [
-        HandlerRow(name, [], survey.count_waiting(name, []), total=None, last_start=None, next=None)
-        for name in sorted(idle)
-    ]
+    return [_handler_row(name, [], survey, now) for name in sorted(idle)]
 
 
 def first_rows(rows: Sequence[SummaryRow], limit: int) -> list[SummaryRow]:
@@ -254,6 +257,7 @@ def _handler_row(handler: str, jobs: list[JobView], survey: Survey, now: datetim
         last_start=last_start if survey.is_complete else None,
         next=min((job.next for job in jobs if job.next), default=None),
         may_hide_tries=handler in survey.backlogs and Status.RETRYING not in by_status and not is_paused,
+        may_hide_doubt=survey.may_omit_jobs_in_doubt,
     )
 
 

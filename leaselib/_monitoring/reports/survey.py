@@ -127,7 +127,6 @@ class Surveyor:
         fingerprints = {name: (fleet_state, flagged.flags_by_job.get(name)) for name in names}
         jobs = [job for job in self._views.refresh(fingerprints, read, self._watched).values() if _exists(job)]
         may_hide_problems = not is_complete and (roster.may_omit_failed_slots or _has_unread_flags(listing, counts))
-        has_unindexed_jobs = listing.has_unindexed_held_jobs or listing.fleet.handler_pauses.open_restore is not None
         survey = Survey(
             jobs,
             is_complete,
@@ -135,7 +134,8 @@ class Surveyor:
             flagged.capped_handlers,
             roster.handlers,
             may_hide_problems,
-            may_omit_held_jobs=not is_complete and has_unindexed_jobs,
+            may_omit_held_jobs=not is_complete and listing.has_unindexed_held_jobs,
+            may_omit_jobs_in_doubt=not is_complete and listing.fleet.handler_pauses.open_restore is not None,
         )
         self._watched = jobs_to_watch(survey, now)
         return survey

@@ -342,6 +342,26 @@ def test_restore_shows_the_work_in_doubt_of_each_job(shop):
     assert "doubt" not in shop.page().text
 
 
+@pytest.mark.parametrize("is_large", [False, True])
+def test_handler_whose_jobs_a_restore_holds_is_neither_active_nor_paused(shop, monkeypatch, is_large):
+    for number in range(101):  # `status` surveys only a store with over 100 jobs.
+        waiting(shop, f"reminder-{number}")
+    restore(shop)
+    if is_large:
+        monkeypatch.setattr(survey, "SAMPLE_LIMIT", 5)
+    assert badges(shop.page("/handlers")) == ["101 in doubt"]
+    assert "101 jobs in doubt after a restore" in shop.cli("handlers")
+    state = "idle or in doubt" if is_large else "in doubt"
+    assert f"remind (handler) - {state}" in shop.cli("status")
+    assert badges(shop.page())[-1] == (state if is_large else "101 in doubt")
+    for text in (shop.page().text, shop.cli("status")):
+        assert ("may omit jobs that the restore holds" in text) == is_large
+
+    shop.cli("review --all --upcoming --release --yes")
+    assert badges(shop.page("/handlers")) == ["active"]
+    assert "restore" not in shop.page().text
+
+
 @pytest.mark.parametrize("has_jobs", [False, True])
 def test_paused_handler_shows_without_a_waiting_job(shop, has_jobs):
     if has_jobs:
