@@ -11,12 +11,13 @@ from leaselib import At, Scheduler, SQLiteStore
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.formats.tallies import BUCKET_MS, Tally, encode_tallies
 from leaselib._leases.requests import ListEntries, PutEntry
+from leaselib._monitoring.reports import survey
 from leaselib._util.clock import to_ms
 from leaselib.cli import main
 from leaselib.dashboard import dashboard
 from leaselib.dashboard._addresses import HANDLER_ROUTES
 from tests.support.operators.browser import DESKTOP, PHONE, launch_browser, serve_dashboard
-from tests.support.operators.dashboard import allow_all, fetch
+from tests.support.operators.dashboard import all_fields, allow_all, fetch, forms_for
 from tests.support.waiting import until
 
 BINS_BELOW_260_MS = [0] * 32
@@ -68,6 +69,15 @@ def test_backlog_is_a_lower_bound_while_all_jobs_are_paused(store):
     add_activity(store)
     store.pause()
     assert "Backlog: 0+ now" in fetch(dashboard(store, authorize=allow_all), "/finished?handler=send").text
+
+
+def test_only_a_handler_that_has_failed_offers_to_start_hidden_tries(store):
+    add_activity(store)
+    for handler in ("send", "remind"):
+        store.put_jobs((f"{handler}-{n}", handler, At(store.now() + timedelta(hours=1))) for n in range(11))
+    with mock.patch.object(survey, "SAMPLE_LIMIT", 5):
+        forms = forms_for(fetch(dashboard(store, authorize=allow_all)), "start_tries")
+    assert [all_fields(form)["handler"] for form in forms] == ["send"]
 
 
 def test_handler_without_runs_or_backlog_has_no_charts(store):
