@@ -245,6 +245,14 @@ def test_tabs_add_up_to_the_total(shop, event):
     assert size in shop.cli("status")
 
 
+@pytest.mark.parametrize("count", [1, 3, 4])
+def test_each_row_of_failures_leads_to_its_dismissal(shop, count):
+    for number in range(count):
+        failed(shop, f"mail-{number}")
+    (url,) = shop.page("/failures").findall(rf'href="([^"]*)" aria-label="{count} jobs? with this error"')
+    assert f"This dismisses {count} failed slot" in shop.page(f"/{html.unescape(url)}").text
+
+
 @pytest.mark.parametrize("has_crashed", [False, True])
 def test_dismissal_of_a_row_spares_the_job_that_is_in_another_tab(shop, has_crashed):
     for number in range(4):
