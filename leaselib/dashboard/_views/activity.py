@@ -69,7 +69,9 @@ def _figure(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> H
     busiest = max(step.succeeded + step.failed for step in steps)
     runs_label = f"Runs per {step_length}: up to {busiest:,}" if busiest else "No runs"
     peak = max(backlog)
-    backlog_label = "No backlog" if peak == JobCount(0) else f"Backlog: {backlog[-1]} now, up to {peak}"
+    backlog_label = f"Backlog every {step_length}: {backlog[-1]} now, up to {peak}"
+    if peak == JobCount(0):
+        backlog_label = "No backlog"
     runs_text = f"{runs_label}. {_describe_failures(activity, now)}"
     backlog_text = (
         backlog_label if peak == backlog[-1] else f"{backlog_label}. {_describe_peak(activity, backlog, now)}"

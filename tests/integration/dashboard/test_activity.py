@@ -50,7 +50,8 @@ def test_each_tab_has_the_charts_for_one_round_trip(store, route):
     with mock.patch.object(store, "execute", wraps=store.execute) as execute:
         page = fetch(dashboard(store, authorize=allow_all), f"/{route}?handler=send")
     assert "Last hour 3 succeeded, 1 failed (75.0% success), typically 260 ms" in page.text
-    assert page.text.count("Backlog: 2 now, up to 2") == 2
+    for step in ("5 min", "30 min"):
+        assert f"Backlog every {step}: 2 now, up to 2" in page.text
     assert len(page.findall(r'<svg class="chart"[^>]* role="img" aria-label="\w')) == 4
     requests = [request for call in execute.call_args_list for request in call.args[0]]
     assert sum(isinstance(one, ListEntries) and one.kind == EntryKind.TALLIES for one in requests) == 1
@@ -62,13 +63,13 @@ def test_text_alternative_says_when_the_backlog_was_largest(store):
     tally = Tally(backlog_changes={bucket - 8: 50, bucket - 7: -50})
     store.send_request(PutEntry(EntryKind.TALLIES, "other", encode_tallies({"send": tally})))
     page = fetch(dashboard(store, authorize=allow_all), "/finished?handler=send")
-    assert page.findall(r'aria-label="Backlog: 2 now, up to 50. It was largest (3[5-9]|40) min ago."')
+    assert page.findall(r'aria-label="Backlog every 5 min: 2 now, up to 50. It was largest (3[5-9]|40) min ago."')
 
 
 def test_backlog_is_a_lower_bound_while_all_jobs_are_paused(store):
     add_activity(store)
     store.pause()
-    assert "Backlog: 0+ now" in fetch(dashboard(store, authorize=allow_all), "/finished?handler=send").text
+    assert "Backlog every 5 min: 0+ now" in fetch(dashboard(store, authorize=allow_all), "/finished?handler=send").text
 
 
 def test_only_a_handler_that_has_failed_offers_to_start_hidden_tries(store):
