@@ -12,7 +12,7 @@ from leaselib._leases.formats.tallies import BUCKET_MS
 from leaselib._monitoring.listing import JobCount
 from leaselib._monitoring.reports.activity import Activity, HandlerHistory
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import absolute_time, format_age
+from leaselib.dashboard._views.components import absolute_time, format_age, with_units
 
 # Sizes in pixels.
 SMALL_WIDTH = 96
@@ -47,10 +47,11 @@ def activity_cell(activity: Activity) -> Html:
     """Show a period's chart and all its figures, for the table of handlers."""
     if not activity.has_runs:
         return element("span", "no runs", class_="muted")
+    duration = with_units(f"typically {activity.format_typical_duration()}")
     return join(
         element("div", small_chart(activity), _rate(activity), class_="rate"),
-        element("small", activity.format_counts()),
-        element("small", f"typically {activity.format_typical_duration()}") if activity.succeeded else None,
+        element("small", with_units(activity.format_counts())),
+        element("small", duration) if activity.succeeded else None,
     )
 
 
@@ -78,7 +79,7 @@ def _figure(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> H
     )
     return element(
         "figure",
-        element("figcaption", element("strong", period.label.capitalize()), " ", activity.describe()),
+        element("figcaption", element("strong", period.label.capitalize()), " ", with_units(activity.describe())),
         element("small", runs_label, element("span", "failures below the line") if activity.failed else None),
         _chart(_run_bars(activity, RUNS_HEIGHT), len(steps), RUNS_HEIGHT, runs_text),
         element("small", backlog_label),

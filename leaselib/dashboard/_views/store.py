@@ -10,6 +10,7 @@ from leaselib.dashboard._views.components import (
     definition_list,
     heading,
     table,
+    with_units,
 )
 from leaselib.dashboard._views.layout import Page
 from leaselib.stores import Finding
@@ -21,7 +22,7 @@ def store_page(store_label: str, report: StoreReport) -> Page:
     summary = [
         ("Backend", store_label),
         ("Latency", f"{report.latency_ms:.2f} ms"),
-        ("Clock", join(absolute_time("span", report.clock.now), f", {report.clock.describe_offset()}")),
+        ("Clock", join(absolute_time("span", report.clock.now), ", ", with_units(report.clock.describe_offset()))),
     ]
     rows = [_row(finding) for finding in worst_first(report.findings)]
     settings = table("Settings", COLUMNS, rows, "findings", "This store has no settings to check.")

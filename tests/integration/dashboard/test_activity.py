@@ -81,6 +81,14 @@ def test_only_a_handler_that_has_failed_offers_to_start_hidden_tries(store):
     assert [all_fields(form)["handler"] for form in forms] == ["send"]
 
 
+def test_numbers_stay_on_one_line_with_their_units(store):
+    add_activity(store)
+    app = dashboard(store, authorize=allow_all)
+    pattern = '<span class="unbroken">(.*?)</span>'
+    assert {"20 min", "999 succeeded,", "1 failed", "260 ms"} <= set(fetch(app, "/handlers").findall(pattern))
+    assert {"20 min ago", "(99.9% success),"} <= set(fetch(app, "/upcoming?handler=send").findall(pattern))
+
+
 def test_handler_without_runs_or_backlog_has_no_charts(store):
     add_activity(store)
     assert "Backlog" not in fetch(dashboard(store, authorize=allow_all), "/finished?handler=other").text
