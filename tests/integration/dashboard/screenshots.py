@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack, closing
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 from leaselib import (
     At,
@@ -97,9 +97,18 @@ def stage_takeover(store, processes):
     wait_for_import(store, attempt=2, files=range(18, 23))
 
 
-def take_screenshots(page, url):
-    for name, route in ROUTES.items():
-        page.goto(url + route)
+def open_tabs(browser):
+    """Return a tab for each route. Their timers stand still, so a page stays as it was loaded."""
+    context = browser.new_context(viewport={"width": 1200, "height": 690})
+    context.clock.pause_at(datetime.now(UTC) + timedelta(minutes=1))
+    return {name: context.new_page() for name in ROUTES}
+
+
+def take_screenshots(tabs, url):
+    for name, page in tabs.items():  # Load all pages first, because a screenshot can outlast the takeover.
+        page.goto(url + ROUTES[name], wait_until="commit")
+    for name, page in tabs.items():
+        page.wait_for_load_state()
         for color_scheme in ("light", "dark"):
             page.emulate_media(color_scheme=color_scheme)
             path = IMAGES / f"{name}-{color_scheme}.png"
@@ -118,9 +127,9 @@ def main():
         store = cleanup.enter_context(closing(open_store(store_url)))
         url = cleanup.enter_context(serve_dashboard(store, allow_all))
         # Start the browser first, because the takeover is visible for only a few seconds.
-        page = cleanup.enter_context(launch_browser()).new_page(viewport={"width": 1200, "height": 690})
+        tabs = open_tabs(cleanup.enter_context(launch_browser()))
         stage_takeover(store, processes)
-        take_screenshots(page, url)
+        take_screenshots(tabs, url)
 
 
 if __name__ == "__main__":
