@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
-from leaselib._monitoring.reports import handlers, survey
+from leaselib._monitoring.reports import handler_counts, survey
 from leaselib._util import clock
 from leaselib.dashboard import _queries
 from tests.missing_work.mail_site import OUTAGE, mail_site
@@ -23,7 +23,7 @@ def site(capsys):
 @pytest.fixture
 def large_store(monkeypatch):
     """Treat a store with more than 15 jobs as too large to read."""
-    for module in (survey, handlers, _queries):
+    for module in (survey, handler_counts, _queries):
         monkeypatch.setattr(module, "SAMPLE_LIMIT", 15)
 
 
@@ -85,7 +85,7 @@ def test_counts_of_a_small_paused_store_are_exact(site, handler):
     site.scheduler.pause()
     site.enqueue(handler=handler)
     row = counts_of(site, handler)
-    assert (row["waiting"], row["due"], row["counts_capped"]) == (2, 2, [])
+    assert (row["waiting"], row["due"], row["counts_capped"]) == (3, 2, [])
     assert "3 paused" in site.command("status")
     assert "Paused 3" in site.page()
 

@@ -164,7 +164,8 @@ def test_one_of_two_repairs_is_stopped_and_the_other_finishes(browser, cluster_u
         expect(status).to_contain_text("The repair has finished", timeout=120_000)
         check_layout(page, tmp_path / "progress.png")
         page.goto("audit")
-        expect(page.get_by_role("table")).to_contain_text(f'{len(wanted):,} calls, error "OSError: (451')
+        actions = page.get_by_role("table", name="Actions of operators")
+        expect(actions).to_contain_text(f'{len(wanted):,} calls, error "OSError: (451')
         check_layout(page, tmp_path / "audit.png")
     assert sorted(sent) == wanted
 

@@ -206,7 +206,7 @@ def test_command_calls_the_method_that_a_custom_store_may_override(crash, monkey
 def test_continued_run_and_request_share_one_wait(crash, monkeypatch, method):
     site = crash("code")
     site.duration = 20
-    monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda: to_ms(site.store.now()))
+    monkeypatch.setattr(clock.SYSTEM, "boot_ms", lambda: to_ms(site.simulation.now))
     called_at = site.store.now()
     deadlines = []
     submit = Requester._submit
