@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from leaselib._jobs.missing import doubt
 from leaselib._leases.records import JobState, optional_time
 from leaselib._leases.requests import FindJobs, FoundJobs
 from leaselib._leases.rules.indexes import due_index_times
-from leaselib._missing import doubt
 from leaselib._monitoring.listing import MAX_VERIFIED_JOBS, SAMPLE_LIMIT, JobCount, JobListing, Records
 from leaselib._monitoring.phases import Tab, has_failed, is_in_due_index
 
