@@ -51,7 +51,7 @@ def test_single_calls(project, subtests):
     run(subtests, project, "rule_table.py")
 
 
-@pytest.mark.parametrize("setup", release_except(SETUPS, "django-file", "flask-separate"))
+@pytest.mark.parametrize("setup", release_except(SETUPS, "django-file"))
 def test_pairs_of_calls(project, subtests):
     project.environment["SHOP_CALLS"] = "pairs"
     run(subtests, project, "rule_table.py")

@@ -8,7 +8,13 @@ from tests.search.seeded_core.limits import run_history, violations
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(3), *(pytest.param(range(first, first + 30), marks=pytest.mark.slow) for first in (3, 33))], ids=str
+    "seeds",
+    [
+        range(3),
+        pytest.param(range(3, 18), marks=pytest.mark.slow),
+        pytest.param(range(18, 63), marks=pytest.mark.release),
+    ],
+    ids=str,
 )
 def test_limits_hold_and_every_job_runs(seeds):
     assert {seed: found for seed in seeds if (found := violations(run_history(seed)))} == {}
