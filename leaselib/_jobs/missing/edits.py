@@ -241,7 +241,7 @@ def record_failure_of_old_release(state: JobState) -> MetadataChanges:
     return {"failed": True, "failures": failed_runs.kept_failure_slots(state)}
 
 
-def restore(
+def import_work(
     failures: list[int], entries: Sequence[MissingRange], skip: LastSkip | None, done_until_ms: int | None
 ) -> MetadataChanges:
     """Give an imported job the missing work that it had in the old store."""

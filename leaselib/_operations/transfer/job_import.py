@@ -1,8 +1,8 @@
 """Decide whether a store lacks an exported job, and how to create it there. These functions do no I/O.
 
-An import first asks `is_restored` whether the store has the job already, and then `check_missing` whether it has a
-different job of that name. If neither is so, it sends the `run_requests`, and then applies `plan_restore`.
-The requests recreate the job's runs by claiming and ending each one, as an instance would. `plan_restore` then writes
+An import first asks `is_imported` whether the store has the job already, and then `check_missing` whether it has a
+different job of that name. If neither is so, it sends the `run_requests`, and then applies `plan_import`.
+The requests recreate the job's runs by claiming and ending each one, as an instance would. `plan_import` then writes
 the job's record: its due time, pause, missing work and so on.
 
 `items` explains the fields of an exported job, and `_leases.metadata.JobMetadata` explains the keys of a record.
@@ -41,7 +41,7 @@ class ConflictError(ConfigurationError):
     """The store has a job or a handler's pause, and the file has other state for it."""
 
 
-def is_restored(job: JobItem, state: JobState, now_ms: int) -> bool:
+def is_imported(job: JobItem, state: JobState, now_ms: int) -> bool:
     """Return whether the store has a job in the exported state."""
     return _comparable(job_item(state, now_ms), now_ms) == _comparable(job, now_ms)
 
@@ -162,7 +162,7 @@ def _end(job: str, run: RunItem, token: str) -> Finish | Release | Heartbeat:
     return Finish(job, run.slot_ms, token, run.status, run.error, payload)
 
 
-def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
+def plan_import(job: JobItem, state: JobState, now_ms: int) -> Change:
     """Return the change that creates a job, once its runs have been recorded."""
     _check_has_no_settings(state)
     changes: MetadataChanges
@@ -188,7 +188,7 @@ def plan_restore(job: JobItem, state: JobState, now_ms: int) -> Change:
         if job.stored is not None and job.doubt.due_ms is not None:
             changes["due"] = None
     changes |= edits.count_as_failed(_has_failed(job))
-    changes |= edits.restore(_kept_failure_slots(job), job.lost, job.skipped, job.done_until_ms)
+    changes |= edits.import_work(_kept_failure_slots(job), job.lost, job.skipped, job.done_until_ms)
     return Change(changes, state.facts.expected(*_SETTINGS, "removed"))
 
 
@@ -216,7 +216,7 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> MetadataChang
 
 
 def _started_reruns(job: JobItem) -> MetadataChanges:
-    """Restore the run request of each rerun that has started, but whose outcome is not in the record yet.
+    """Recreate the run request of each rerun that has started, but whose outcome is not in the record yet.
 
     The request makes an instance record that outcome, so that a success removes the slot from the missing work.
 

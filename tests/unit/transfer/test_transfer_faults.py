@@ -15,7 +15,7 @@ from leaselib._operations.transfer import exporting, importing
 from leaselib._operations.transfer.codec import encode_line
 from leaselib._operations.transfer.exporting import ExportResult, export_lines, job_item
 from leaselib._operations.transfer.items import JobItem, RunItem
-from leaselib._operations.transfer.job_import import is_restored, plan_restore
+from leaselib._operations.transfer.job_import import is_imported, plan_import
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support.harness import Work, incidents
@@ -172,23 +172,23 @@ def test_import_that_leaves_out_too_many_jobs_does_not_remember_them(scripted, m
 
 def test_own_pause_that_has_ended_since_the_export_is_no_conflict():
     exported = job_item(job(), NOW)
-    assert is_restored(exported._replace(own_pause=Pause(M, 0, "ann", "")), job(), NOW)
-    assert not is_restored(exported._replace(own_pause=Pause(None, 0, "ann", "")), job(), NOW)
+    assert is_imported(exported._replace(own_pause=Pause(M, 0, "ann", "")), job(), NOW)
+    assert not is_imported(exported._replace(own_pause=Pause(None, 0, "ann", "")), job(), NOW)
 
 
-@pytest.mark.parametrize(("status", "restored"), [("success", True), ("unfinished", False)])
-def test_job_is_not_restored_while_the_store_lacks_an_older_unfinished_run(status, restored):
+@pytest.mark.parametrize(("status", "imported"), [("success", True), ("unfinished", False)])
+def test_job_is_not_imported_while_the_store_lacks_an_older_unfinished_run(status, imported):
     state = job(run(2 * M))
     exported = job_item(state, NOW)
-    assert is_restored(exported._replace(runs=(RunItem(M, status), *exported.runs)), state, NOW) == restored
+    assert is_imported(exported._replace(runs=(RunItem(M, status), *exported.runs)), state, NOW) == imported
 
 
-def test_older_file_does_not_restore_a_failure_that_its_rerun_has_repaired():
+def test_older_file_does_not_import_a_failure_that_its_rerun_has_repaired():
     runs = RunItem(M, "failed"), RunItem(2 * M, "failed"), RunItem(3 * M, "success", rerun_of_ms=M)
-    assert plan_restore(JobItem("job", runs=runs), job(), NOW).changes["failures"] == [2 * M]
+    assert plan_import(JobItem("job", runs=runs), job(), NOW).changes["failures"] == [2 * M]
 
 
-def test_older_file_does_not_restore_a_lost_slot_that_its_rerun_has_repaired(scripted):
+def test_older_file_does_not_import_a_lost_slot_that_its_rerun_has_repaired(scripted):
     ranges = tuple(job(lost=[lost(1, 1)]).facts.missing_ranges)
     item = JobItem("job", runs=(RunItem(to_ms(START), "success", rerun_of_ms=M),), lost=ranges)
     assert load(scripted.store, encode_line(item)).imported == 1
