@@ -17,7 +17,8 @@ from leaselib._jobs.fleet.marks import Rewind
 from leaselib._jobs.missing import doubt
 from leaselib._jobs.missing.kinds import is_one_off
 from leaselib._jobs.one_offs import run_requests
-from leaselib._jobs.pauses.entries import LastRestore
+from leaselib._jobs.pauses.entries import last_restore_request
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import Doubt, SavedCheckpoint
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.requests import Cancel, FindJobs, Release, Request
@@ -88,7 +89,8 @@ class RewindHold:
     def _ask_for_review(self, last: LastRestore | None) -> None:
         if last is None or last.has_finished:
             unknown_until_ms = max(last.unknown_until_ms if last else 0, 0 if self._rewind.is_brief else self._until_ms)
-            self._store.send_request(LastRestore("unreviewed", to_ms(self._store.now()), unknown_until_ms).to_request())
+            restore = LastRestore("unreviewed", to_ms(self._store.now()), unknown_until_ms)
+            self._store.send_request(last_restore_request(restore))
 
     def _is_affected(self, state: JobState) -> bool:
         facts, rewind = state.facts, self._rewind

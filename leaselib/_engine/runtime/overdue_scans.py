@@ -12,8 +12,8 @@ from leaselib._engine.runtime.housekeeping.capacity import CapacityCheck
 from leaselib._engine.runtime.housekeeping.overdue import MAX_SCAN_MS, find_blocked, find_overdue
 from leaselib._engine.runtime.notifications.event_delivery import EventDelivery
 from leaselib._engine.runtime.thread_group import ThreadGroup
-from leaselib._jobs.pauses.entries import LastRestore
 from leaselib._jobs.wording import remedies
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._monitoring.failing_handlers import FailingHandler
 from leaselib._util import clock
 from leaselib._util.logs import get_logger

@@ -16,10 +16,11 @@ Release 2.0.0 ignores the mark and the last restore as malformed.
 
 import json
 from collections.abc import Iterable
-from typing import Final, Literal, NamedTuple, get_args
+from typing import Final, Literal, NamedTuple
 
 from leaselib._leases.formats.decoding import optional, required, skip_invalid
 from leaselib._leases.formats.entries import Entry, EntryKind, short_digest
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import RESTORE_ACTOR, Pause
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import PutEntry
@@ -31,7 +32,6 @@ UNFINISHED: Final = f"{RELEASE_PREFIX}unfinished"
 RESTORE: Final = f"{RELEASE_PREFIX}restore"
 
 ActionOnAllJobs = Literal["pause", "resume"]
-RestoreStage = Literal["rewinding", "importing", "unreviewed", "reviewed"]
 
 
 def encode_mark(action: ActionOnAllJobs, hold: Pause | None) -> str:
@@ -39,34 +39,9 @@ def encode_mark(action: ActionOnAllJobs, hold: Pause | None) -> str:
     return json.dumps([action, hold])
 
 
-class LastRestore(NamedTuple):
-    """How far the last restore has got. No index lists the jobs in doubt, so monitoring relies on this entry.
-
-    Attributes:
-        stage: An unfinished restore is `rewinding` if it treats the store itself as a backup, and else `importing`.
-        since_ms: When it began.
-        unknown_until_ms: The time until which the store may have forgotten runs.
-    """
-
-    stage: RestoreStage
-    since_ms: int
-    unknown_until_ms: int
-
-    @property
-    def has_finished(self) -> bool:
-        return self.stage in ("unreviewed", "reviewed")
-
-    def to_request(self) -> PutEntry:
-        """Return the request that stores this entry."""
-        return PutEntry(EntryKind.HANDLER_PAUSES, RESTORE, json.dumps(self._asdict()))
-
-    @classmethod
-    def decode(cls, text: str) -> LastRestore:
-        """Parse an entry text, or raise one of `DECODE_ERRORS`."""
-        fields = required(json.loads(text), dict)
-        if fields["stage"] not in get_args(RestoreStage):
-            raise ValueError("unknown stage")
-        return cls(fields["stage"], required(fields["since_ms"], int), required(fields["unknown_until_ms"], int))
+def last_restore_request(restore: LastRestore) -> PutEntry:
+    """Return the request that stores how far a restore has got."""
+    return PutEntry(EntryKind.HANDLER_PAUSES, RESTORE, restore.encode())
 
 
 class HoldRelease(NamedTuple):

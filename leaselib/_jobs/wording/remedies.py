@@ -6,7 +6,7 @@ The Prometheus rules cannot import these texts, so `tests/docs/test_remedies.py`
 from collections.abc import Iterable
 
 from leaselib._jobs.fleet.marks import Rewind
-from leaselib._jobs.pauses.entries import LastRestore
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._util.suggestions import commands_reach_store, suggest_command
 
 BACKLOG = (

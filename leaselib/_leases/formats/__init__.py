@@ -2,14 +2,17 @@
 
 | module | what it stores |
 | --- | --- |
-| `entries` | The entry table, in which the next four are kept |
+| `entries` | The entry table, in which the next five are kept |
 | `audit` | The audit log |
 | `presence` | What each instance reports about itself |
 | `progress` | What a handler reports about its run |
 | `tallies` | How many runs of each handler an instance has ended, and when |
+| `restores` | How far the last restore has got |
+| `limits` | A handler's `concurrency` and `rate`, and which instance has its turn |
 | `checkpoints`, `diagnostics` | A run's checkpoint, result, traceback and log records |
 | `argument_types` | The arguments that JSON lacks |
 | `hints` | Nothing: a hint only passes through the store, from a web process to the dedicated workers |
+| `decoding` | Nothing: it checks the values that were read from a store |
 
 Instances of different releases share these formats, so JSON keys and array orders must never change. The formats of a
 job's record and of a run are in `_leases`, and that of an export is in `_operations.transfer`.

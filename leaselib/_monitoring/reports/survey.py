@@ -18,7 +18,7 @@ from collections.abc import Collection
 from datetime import datetime
 from typing import NamedTuple
 
-from leaselib._jobs.pauses.entries import LastRestore
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import Pause
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import FindJobs

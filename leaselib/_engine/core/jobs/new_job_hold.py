@@ -18,7 +18,7 @@ from leaselib._engine.core.io.outbox import Query
 from leaselib._engine.core.jobs.code_jobs import CodeJob
 from leaselib._engine.core.shared_state import CoreState
 from leaselib._jobs.missing import doubt
-from leaselib._jobs.pauses.entries import PausesByHandler
+from leaselib._jobs.pauses.entries import PausesByHandler, last_restore_request
 from leaselib._jobs.pauses.plans import plan_following_hold
 from leaselib._leases.formats.entries import Entry, EntryKind
 from leaselib._leases.records import JobState
@@ -61,7 +61,7 @@ class NewJobHold:
             return None
         change = doubt.plan_first_load(state, schedule, restore.unknown_until_ms)
         if change is not None and change.changes.get("doubt") and restore.has_finished:
-            request = restore._replace(stage="unreviewed").to_request()
+            request = last_restore_request(restore._replace(stage="unreviewed"))
             self._core.outbox.send(Query(request, uses_entry_table=True, purpose="ask for a review"))
         return change
 

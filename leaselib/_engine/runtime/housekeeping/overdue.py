@@ -32,11 +32,11 @@ from typing import Any, Final, NamedTuple
 from leaselib._engine.runtime.housekeeping.scan import BATCH_SIZE, Scan, Walk
 from leaselib._engine.runtime.housekeeping.tidying import clean_up
 from leaselib._jobs.definitions.registry import DEFAULT_CATCH_UP_MS
-from leaselib._jobs.pauses.entries import LastRestore
 from leaselib._jobs.wording import remedies
 from leaselib._leases.formats.audit import ActionRecord
 from leaselib._leases.formats.decoding import skip_invalid
 from leaselib._leases.formats.entries import EntryKind, short_digest
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import MetadataChanges
 from leaselib._leases.requests import FindJobs, IndexedJob, PutEntry
 from leaselib._monitoring import conditions

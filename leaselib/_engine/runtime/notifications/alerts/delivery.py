@@ -17,7 +17,7 @@ from leaselib._engine.runtime.notifications.late_returns import LateReturn
 from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._engine.runtime.notifications.settings import NotificationSettings
 from leaselib._jobs.config.callables import describe
-from leaselib._jobs.pauses.entries import LastRestore
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._monitoring.failing_handlers import FailingHandler
 from leaselib._system.hosts.isolation import close_connections, reset_connections
 from leaselib._util import clock

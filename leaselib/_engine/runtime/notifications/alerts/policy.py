@@ -46,9 +46,9 @@ from leaselib._engine.runtime.notifications.alerts.texts import (
 from leaselib._engine.runtime.notifications.late_returns import LateReturn
 from leaselib._engine.runtime.notifications.listeners import AlertFunction, Listeners
 from leaselib._jobs.definitions.slots import schedule_of_run
-from leaselib._jobs.pauses.entries import LastRestore
 from leaselib._jobs.wording.exception_text import Failure
 from leaselib._leases.formats.entries import short_digest
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.records import RunRecord
 from leaselib._leases.requests import GetRun
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S

@@ -19,7 +19,6 @@ from leaselib._engine.runtime.notifications.late_returns import LateReturn
 from leaselib._jobs.config.options import JobOptions
 from leaselib._jobs.definitions.registry import handler_name_of
 from leaselib._jobs.definitions.slots import has_slot_after
-from leaselib._jobs.pauses.entries import LastRestore
 from leaselib._jobs.wording import remedies
 from leaselib._jobs.wording.exception_text import Failure
 from leaselib._jobs.wording.missing_work import (
@@ -31,6 +30,7 @@ from leaselib._jobs.wording.missing_work import (
 )
 from leaselib._jobs.wording.remedies import SERVER_IS_FULL
 from leaselib._leases.formats.diagnostics import shorten
+from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import LOST_REASONS, format_skip_count
 from leaselib._leases.records import RunRecord
 from leaselib._leases.views import Run
