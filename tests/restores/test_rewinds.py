@@ -182,7 +182,7 @@ def test_restart_that_loses_nothing_holds_nothing(capsys):
 def test_start_on_redis_without_an_append_only_file_warns_once(appendonly):
     with RedisServer({"appendonly": appendonly}) as server, closing(Scheduler(server.url()).store) as store:
         store.ping()
-        found = [problem.found for _ in range(2) for problem in store._bind(10).check_at_start()]
+        found = [problem.found for _ in range(2) for problem in store._check_at_start(10)]
     assert found == (["no append-only file"] if appendonly == "no" else [])
 
 

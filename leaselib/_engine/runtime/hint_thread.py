@@ -43,7 +43,7 @@ class HintThread:
         """Start the thread once the instance runs and has a handler. If no thread is available, a later call tries."""
         if self._thread is not None or self._launcher.runtime is None:
             return
-        if self._handlers and self._launcher.store._bind().has_hints:
+        if self._handlers and self._launcher.store._has_hints:
             with suppress(RuntimeError):
                 self._thread = threads.spawn("hints", self._run)
 
@@ -60,7 +60,7 @@ class HintThread:
     def _run(self) -> None:
         while not self._is_stopped.is_set():
             try:
-                with closing(self._launcher.store._bind().open_hint_listener()) as listener:
+                with closing(self._launcher.store._open_hint_listener()) as listener:
                     self._listen(listener)
             except StoreError as error:
                 if not self._has_reported:  # Log only at INFO, because the instance's other requests report an outage.

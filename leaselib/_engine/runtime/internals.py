@@ -118,9 +118,9 @@ class SchedulerInternals:
                 engine.end_jitter(job.name, job.schedule.slot_ms)
                 if has_joined:  # The poll after the write may have come before the caller's commit.
                     engine.poll_stored_jobs({job.handler: job.name})
-        store = self.launcher.store._bind()
-        if hints and store.has_hints:
-            store.send_hints(hints)
+        store = self.launcher.store
+        if hints and store._has_hints:
+            store._send_hints(hints)
 
     def share_store_clock(self) -> None:
         """Give the `Store` the instance's estimate of the store's time, so that creating a job need not ask for it."""

@@ -25,7 +25,7 @@ class StartCheck:
         self._store = store
         self._group = group
         self._alarm = Alarm(group)
-        self._is_wanted = store._bind().has_start_check
+        self._is_wanted = store._has_start_check
         self._has_thread = False
         self._retry_delay_ms = group.settings.timing.request_timeout_ms
         self._reported: set[str] = set()
@@ -58,7 +58,7 @@ class StartCheck:
         """Log the store's problems, without the lock. Return False if repeating the check could find more."""
         try:
             with Patience():  # Extend the timeout while a slow store keeps answering.
-                for problem in self._store._bind(REQUEST_TIMEOUT_S).check_at_start():
+                for problem in self._store._check_at_start(REQUEST_TIMEOUT_S):
                     if problem.what not in self._reported:
                         self._reported.add(problem.what)
                         _log.warning(

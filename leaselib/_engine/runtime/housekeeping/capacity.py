@@ -56,7 +56,7 @@ class CapacityCheck:
 
     def take_turn(self) -> bool:
         """Return whether a check is due. If so, rewrite the entry, because its time marks the last check."""
-        if not self._store._bind().can_fill_up:
+        if not self._store._can_fill_up:
             return False
         reads: list[Request[Any]] = [ListEntries(EntryKind.OVERDUE_SCAN), Ping()]
         all_entries, pong = self._store.send_requests(reads)
@@ -74,7 +74,7 @@ class CapacityCheck:
 
         This opens a connection. The caller must close its own first, so as not to exceed a limit on connections.
         """
-        usage = self._store._bind(REQUEST_TIMEOUT_S).read_usage()
+        usage = self._store._read_usage(REQUEST_TIMEOUT_S)
         if usage is None:
             return
         with self._store.temporary_connections():
