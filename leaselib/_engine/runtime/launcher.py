@@ -8,6 +8,8 @@ The *engine* is the set of threads that runs an instance's jobs. When it starts 
 - A forked worker inherits the pending start (`after_fork`). A thread waits briefly until the role of the process is
   known, starts the engine (`_sleep_and_start`), and signs the receipt (`_finish_start`).
 
+`State` lists the launcher's states and the steps between them.
+
 The engine and the core are imported by the first `start`, so a process that only stores or manages jobs never loads
 them. The import runs in the caller's thread, because a fork during an import in the background would block the child.
 """
@@ -19,6 +21,7 @@ import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -49,6 +52,32 @@ _pending_starts: set[ProcessLauncher] = set()
 """Keeps a scheduler whose start is pending from being garbage collected. It has no engine yet to keep it alive."""
 
 
+class State(Enum):
+    """Whether a launcher runs jobs. A stopped engine in `ProcessLauncher.finishing` does not count.
+
+    | from | to | when |
+    | --- | --- | --- |
+    | `STOPPED` | `RUNNING` | `start` in an ordinary process |
+    | `STOPPED` | `PENDING` | `start` in a process that must wait, or must leave the jobs to others |
+    | `PENDING` | `RUNNING` | `start_if_pending`, which also ends a delay, or a `start` that need not wait |
+    | `PENDING` | `STOPPED` | `stop`, a failed start, or the process turns out to be one that must run no jobs |
+    | `RUNNING` | `PENDING` | `after_fork` in the child, or `leave_jobs_to_workers` in a new master |
+    | `RUNNING` | `STOPPING` | `stop` |
+    | `STOPPING` | `STOPPED` | `_release` |
+
+    `start` treats `STOPPING` like `STOPPED`. A forked child that exists for one task is `STOPPED`.
+    """
+
+    STOPPED = auto()
+    """There is no engine, and none is wanted."""
+    PENDING = auto()
+    """An engine is wanted, here or in a fork, but has yet to start. An earlier engine may still be stopping."""
+    RUNNING = auto()
+    """The engine claims runs. On the way from or to `PENDING`, `start_pending` is briefly true as well."""
+    STOPPING = auto()
+    """The engine claims no more runs, and waits for its handlers."""
+
+
 class ProcessLauncher:
     """The `Launcher` for production.
 
@@ -59,6 +88,7 @@ class ProcessLauncher:
 
     Attributes:
         lock: Guards this object and the scheduler's jobs, so that a starting engine receives each job exactly once.
+        runtime: The current engine, which is running or stopping.
         finishing: The engines that a handler has stopped, and that are still waiting for that handler.
         was_stopped: Whether a running engine has ever been stopped.
         runtime_factory: Creates an engine. Tests replace it to pass other `RuntimeSettings`.
@@ -74,27 +104,45 @@ class ProcessLauncher:
         handle_sigterm: bool,
         stop_at_exit: Callable[[], object],
     ) -> None:
+        # The configuration, which a fork inherits.
         self.store = store if isinstance(store, Store) else open_store(store)
         self.owns_store = self.store is not store
-        self.lock = threading.RLock()
         self.runtime_factory: Callable[[Store, str, Application], Engine] = _create_engine
         self.after_delayed_start: Callable[[], None] = lambda: None
-        self.runtime: Engine | None = None
-        self.finishing: tuple[Engine, ...] = ()
-        self.was_stopped = False
         # `run_forever()` sets this flag, so that a blocked log handler cannot keep it from reacting to a signal.
         self.logs_start_in_background = False
         self._application = application
         self._runner = runner
         self._handle_sigterm = handle_sigterm
         self._stop_at_exit = stop_at_exit
-        self._last_stop_result = True
-        self._forked = False
-        self._runs_for_workers: list[Callable[[], object]] = []
-        self._receipt = StartReceipt()
+
+        # The engines of this process. `after_fork` resets these attributes.
+        self.lock = threading.RLock()
+        self.runtime: Engine | None = None
+        self.finishing: tuple[Engine, ...] = ()
         self._engine_pid: int | None = None
-        self._has_reported_late_change = False
         self._early_exit_hint = shutdown.EarlyExitHint()
+
+        # What earlier stops have left.
+        self.was_stopped = False
+        self._last_stop_result = True
+
+        # What passes between a server's master and its workers.
+        self._forked = False
+        self._receipt = StartReceipt()
+        self._runs_for_workers: list[Callable[[], object]] = []
+        self._has_reported_late_change = False
+
+    @property
+    def state(self) -> State:
+        """The current state. It is derived instead of stored, because an engine can stop in any thread."""
+        is_pending = self.start_pending  # Read it first, because `_start_engine` clears it last.
+        engine = self.runtime
+        if engine is not None and not engine.stopping:
+            return State.RUNNING
+        if is_pending:
+            return State.PENDING
+        return State.STOPPED if engine is None else State.STOPPING
 
     @property
     def start_pending(self) -> bool:
@@ -125,7 +173,7 @@ class ProcessLauncher:
             delay_s = math.inf
         _import_engine()  # A delayed start would otherwise import it in the background.
         with self.lock:
-            if not self._is_running():
+            if self.state is not State.RUNNING:
                 self._start_after(delay_s)
                 self._early_exit_hint.enable()
                 if delay_s == 0 and self._has_unsigned_receipt():
@@ -238,7 +286,7 @@ class ProcessLauncher:
             # it. The master may still be waiting for the receipt, and may have deferred a `run_now()`.
             threads.spawn_without_waiting("start-check", self._finish_start)
             return
-        was_started = self.start_pending or self._is_running()
+        was_started = self.state in (State.PENDING, State.RUNNING)
         self.runtime = None
         self._engine_pid = None
         self.finishing = ()
@@ -259,9 +307,6 @@ class ProcessLauncher:
                 if not can_resume and not attempt.abort.hung:
                     return True
         return False
-
-    def _is_running(self) -> bool:
-        return self.runtime is not None and not self.runtime.stopping
 
     def _start_after(self, delay_s: float) -> None:
         """Start an engine after a delay. With an infinite delay, only a fork or `start_if_pending` starts one."""
@@ -305,12 +350,12 @@ class ProcessLauncher:
 
     def _finish_start(self) -> None:
         """If the engine still runs after the server's hooks, sign the receipt and do what the master deferred."""
-        if not self._is_running():
+        if self.state is not State.RUNNING:
             return
         if self._forked:
             self._receipt.sign()
         self.after_delayed_start()
-        while self._runs_for_workers and self._is_running() and not self.start_pending:
+        while self._runs_for_workers and self.state is State.RUNNING and not self.start_pending:
             try:
                 self._runs_for_workers.pop(0)()
             except (LeaselibError, OSError) as error:

@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from leaselib import Scheduler
+from leaselib._engine.runtime.launcher import State
 from leaselib._system.process import fork, fork_guard, registry, role
 from leaselib._system.process.receipt import StartReceipt
 from tests.support.hosts.fake_hosts import call_through
@@ -47,6 +48,18 @@ def test_master_leaves_a_run_to_a_worker_with_a_name_of_its_own():
     assert runners[0].startswith("web-")
 
 
+def test_states_of_a_scheduler_that_starts_before_its_process_becomes_a_master():
+    scheduler = Scheduler("memory://", handle_sigterm=False)
+    launcher = scheduler._internals.process_launcher
+    assert launcher.state is State.STOPPED
+    with scheduler:
+        assert launcher.state is State.RUNNING
+        become_master()
+        until(lambda: launcher.runtime.has_stopped)
+        assert launcher.state is State.PENDING
+    assert launcher.state is State.STOPPED
+
+
 def test_scheduler_that_was_never_started_stays_so_in_the_master_and_its_workers():
     scheduler = Scheduler("memory://", handle_sigterm=False)
     for step in (become_master, become_child):
@@ -63,6 +76,7 @@ def test_server_that_forks_during_a_stop_does_not_revive_the_scheduler():
         stop.start()
         until(lambda: app.engine.stopping)
         become_master()
+        assert app.scheduler._internals.process_launcher.state is State.STOPPING
         release.set()
         stop.join(WAIT_S)
         assert not app.scheduler.health().started
