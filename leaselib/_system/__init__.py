@@ -1,4 +1,4 @@
-"""The process, the program that hosts it, and its children. This package knows nothing about leases or jobs.
+"""The process, the program that hosts it, and its children. This package uses no rule about leases or jobs.
 
 | package | concerns |
 | --- | --- |

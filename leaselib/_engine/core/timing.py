@@ -54,7 +54,7 @@ class Timing:
 
     The interval is short so that the call's work can be rerun soon after its process is killed and restarted. After a
     kill, the rerun waits until the old process has sent no report for three intervals. If no instance has started
-    since its last report, that silence must also last `_leases.formats.entries.MAX_STALL_MS`.
+    since its last report, that silence must also last `_leases.formats.presence.MAX_STALL_MS`.
     """
     presence_debounce_ms: int = 500
     """Delay between a job change and its registration, so that jobs added together are published together."""

@@ -28,6 +28,7 @@ missing work. A cancelled slot is missing, but a repair omits it. A caller can s
 | module | question |
 | --- | --- |
 | `work` | Which slots are missing, and how many? |
+| `unsettled`, `settling` | Which slots have neither a run nor a reason for none, and which reason is recorded? |
 | `reviewing`, `review`, `known_runs` | What do the ended runs add to that? |
 | `edits` | How does a dismissal, a purge, an edit or an import change it? |
 | `delays` | Which slots does a pause of all jobs add to it? |

@@ -28,7 +28,7 @@ class EntryKind:
     PROGRESS: Final = "progress"  # A Progress under a RunKey.
     SCAN_ELECTION: Final = "scans"  # An entry per scan period. Its first writer normally performs the overdue scan.
     OVERDUE_SCAN: Final = "searched"  # The state of the last overdue scan, its capacity check and its reports.
-    HANDLER_PAUSES: Final = "handler-pauses"  # The last Pause of a handler, and the hold. See `pauses.entries`.
+    HANDLER_PAUSES: Final = "handler-pauses"  # A handler's last Pause, and more. See `_jobs.pauses.entries`.
     IMPORTS: Final = "imports"  # Which items of a file have been imported, under the digest of its content.
     UNLISTED_JOBS: Final = "unlisted"  # Names each job that `ListJobs` may omit. Only stores without indexes need it.
     # The next two kinds keep instances from repeating or losing an alert. See `notifications.alerts.ledger`.

@@ -41,7 +41,7 @@ class InstanceInfo(NamedTuple):
         workers: The value of `max_workers`.
         since_ms: When the instance started.
         stopped: Whether it has shut down cleanly.
-        group: The digest of the jobs that it started with. See `registry`.
+        group: The digest of the jobs that it started with. See `_jobs.definitions.registry`.
         related_groups: Other groups that have registered some of its jobs, such as the previous release's.
         job_count: The number of its jobs that are defined in code.
         handlers: The names of its handlers for stored jobs.

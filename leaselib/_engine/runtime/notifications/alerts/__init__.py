@@ -3,6 +3,7 @@
 | module | question |
 | --- | --- |
 | `texts` | Which events need an operator, and what does the alert say? |
+| `stacks` | Where is a hung call waiting? |
 | `policy` | Is an alert sent now, later or not at all? |
 | `limits` | Has it been reported already, or does a rate limit hold it back? |
 | `findings` | Does its problem remain? |
