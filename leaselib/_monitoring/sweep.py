@@ -1,8 +1,8 @@
 """Decide whether the index `lost` may lack failed slots, because an earlier release has run the jobs.
 
 Suppose that a stored job fails and then succeeds. Only the index `lost` still finds its failed slot, and releases
-before 2.1 do not add the job to that index. So once the last such instance has ended, housekeeping reads every job and
-adds those that are missing. That pass is the *sweep*. An import can request one too. Other stores need none.
+before 2.1 do not add the job to that index. So if the store has a report of such an instance, housekeeping reads every
+job and adds those that are missing. That pass is the *sweep*. An import can request one too. Other stores need none.
 """
 
 import json
@@ -46,8 +46,8 @@ class Sweep(NamedTuple):
         return cls(required(fields["seen"], int), required(fields["after"], str), required(fields["finished"], bool))
 
 
-def is_of_earlier_release(instance: Instance) -> bool:
-    """Return whether an instance leaves failed slots out of the index."""
+def _is_of_earlier_release(instance: Instance) -> bool:
+    """Return whether an instance has left failed slots out of the index."""
     return [int(number) for number in re.findall("[0-9]{1,9}", instance.version)] < _FIRST_INDEXING_RELEASE
 
 
@@ -55,7 +55,7 @@ def pending_sweep(fleet: Fleet, entries: Sequence[Entry]) -> Sweep | None:
     """Return the sweep that has yet to begin or finish, given the entries of the kind `OVERDUE_SCAN`."""
     own_entries = (entry for entry in entries if entry.name == ENTRY_NAME)
     stored = next(skip_invalid(Sweep.decode, own_entries), Sweep(seen_ms=0, finished=True))
-    reports = [to_ms(instance.seen) for instance in fleet.instances if is_of_earlier_release(instance)]
+    reports = [to_ms(instance.seen) for instance in fleet.instances if _is_of_earlier_release(instance)]
     requests = [entry.at_ms for entry in entries if entry.name == SWEEP_REQUEST.name]
     seen_ms = max([0, *reports, *requests])
     if seen_ms > stored.seen_ms:

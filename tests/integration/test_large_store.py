@@ -160,8 +160,6 @@ def test_failed_slot_of_an_earlier_release_is_never_behind_a_green_page(store, c
     add_recovered(store, clock, ["tenant-7"])
     add_crowd(store)
     add_instance(store)
-    add_instance(store, "old", "2.0.0")
-    scan_store(store)  # The old instance could still add to the jobs that a sweep has passed.
     add_instance(store, "old", "2.0.0", ended=True)
     for _ in range(2):
         assert not indexed(store)
@@ -186,6 +184,13 @@ def test_imported_failed_slot_is_never_behind_a_green_page(store, clock, show, t
     assert not re.search(GREEN, show(copy, "/"))
     scan_store(copy)
     assert "tenant-7 needs a rerun" in show(copy, "/")
+
+
+def test_sweep_does_not_wait_until_a_killed_instance_counts_as_dead(store, clock):
+    add_recovered(store, clock, ["tenant-7"])
+    add_instance(store, "old", "2.0.0")
+    scan_store(store)
+    assert indexed(store) == ["tenant-7"]
 
 
 def test_rollback_to_an_earlier_release_causes_another_sweep(store, clock):

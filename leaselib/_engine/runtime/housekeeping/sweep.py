@@ -5,16 +5,16 @@ from leaselib._jobs.missing import edits, kinds
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import Change, GetJobStates, IndexedJob, PutEntry
-from leaselib._monitoring.sweep import ENTRY_NAME, is_of_earlier_release, pending_sweep
+from leaselib._monitoring.sweep import ENTRY_NAME, pending_sweep
 from leaselib._operations.reviews import read_review
 from leaselib._operations.updates import update_jobs
 from leaselib.errors import StoreError
 
 
 def continue_sweep(scan: Scan) -> None:
-    """Read the next jobs of a pending sweep, and save its progress. Wait while an earlier release is running."""
+    """Read the next jobs of a pending sweep, and save its progress."""
     sweep = pending_sweep(scan.fleet, scan.entries)
-    if sweep is None or any(map(is_of_earlier_release, scan.fleet.running)):
+    if sweep is None:
         return
     walk = Walk(scan, "all", IndexedJob(0, sweep.after))
     for names in walk:
