@@ -50,14 +50,14 @@ def may_need_copying(state: JobState) -> bool:
 def copy_failed_slots(state: JobState, review: Review) -> Change | None:
     """Return the change that stores a review and copies the failed slots to the ranges, or None if there are none.
 
-    Call this only for a job whose slots each need their own call. The change fails after an edit, a dismissal or a
-    request for a rerun, so it never lists a slot that has stopped being missing.
+    Call this only for a job whose slots each need their own call. The change fails after an edit, a dismissal or the
+    record of a successful rerun, so it never lists a slot that has stopped being missing.
     """
     copied = old_failures.copy(review)
     if not copied:
         return None
     changes, expected = guarded(state, review.changes | copied)
-    return Change(changes, expected | state.facts.expected("version", "failures", LAST_REQUEST_KEY))
+    return Change(changes, expected | state.facts.expected("version", "failures"))
 
 
 def drop_copies(state: JobState) -> Change:

@@ -80,18 +80,13 @@ def uncopied_failures(state: JobState) -> list[int]:
 
 
 def copy(review: Review) -> MetadataChanges:
-    """Return the changes that copy the open slots to the ranges, as far as those have room.
-
-    A slot with a request for a rerun is not copied. An instance of release 2.0.0 could record the rerun's success
-    without noticing the copy, and the next repair would then repeat the work.
-    """
+    """Return the changes that copy the open slots to the ranges, as far as those have room."""
     state, cancelled_slots = review.state, review.cancelled_slots()
     schedule = schedule_of(state)
     if schedule is None or not may_need_copying(state):
         return {}
     open_slots = {run.original_ms for run in review.open_failures}
-    being_rerun = {request.rerun_of_ms for request in state.facts.run_requests.values()}
-    copied_slots = MissingWork(state, open_slots - being_rerun).failures[: _room(state)]
+    copied_slots = MissingWork(state, open_slots).failures[: _room(state)]
     if not copied_slots:
         return {}
     reasons = {slot_ms: CANCELLED if slot_ms in cancelled_slots else FAILED for slot_ms in copied_slots}

@@ -15,7 +15,7 @@ from leaselib._operations.storage import read_state, walk_index
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.harness import Delivery, Work, World
 from tests.support.harness.core_scenarios import MINUTE_MS
-from tests.support.harness.incidents import Incident, lost, slot, start
+from tests.support.harness.incidents import Incident, lost, queue_reruns, slot, start
 from tests.support.operators.transfer import export, load
 from tests.support.records.stored_runs import state_of
 
@@ -141,6 +141,25 @@ def test_copy_that_arrives_late_does_not_bring_a_slot_back(change):
         job.store.put_job("job", "send", Every(60))
     job.world.advance(5_000)
     assert lost(job.world) == []
+
+
+@pytest.mark.parametrize("copied_after_ms", [0, 8_000, 30_000], ids=["queued", "running", "succeeded"])
+def test_copy_does_not_outlast_the_success_of_a_rerun(copied_after_ms):
+    job = site_with_failures(2)
+    job.instance.stop()
+    job.store.send_request(UpdateJobMetadata.of("job", {"lost": None, "lost_at": None}))
+    job.broken.clear()
+    job.duration_ms = 10_000
+    assert queue_reruns(job.world) == 1
+    state = state_of(job.store, "job")
+    copy = edits.copy_failed_slots(state, read_review(job.store._bind(1), state))
+    assert copy is not None
+    start(job.world, "stored", "new")
+    job.world.advance(copied_after_ms)
+    job.store.send_request(UpdateJobMetadata.of("job", *copy))
+    job.world.advance(30_000)
+    assert (job.reruns, is_indexed(job.world)) == ([2], False)
+    job.assert_nothing_needs_a_rerun()
 
 
 def test_success_that_was_planned_before_the_copy_must_be_planned_again():
