@@ -322,7 +322,6 @@ def hidden_from_leaselib(name):
 @pytest.mark.parametrize(
     "name",
     [
-        "run_on_commit",
         "run_and_clear_commit_hooks",
         "run_commit_hooks_on_set_autocommit_on",
         "commit_on_exit",

@@ -123,7 +123,7 @@ class JobChanges:
         if state.facts.is_stored:
             if not is_one_off(state):  # This changes only runs, so it does not overtake the job's waiting changes.
                 return action_on(self._store).cancel_runs(name, named_runs(state, slot_ms))
-        elif not journal.has_waiting_changes(self.client, name) and not self._may_be_created_unseen(state):
+        elif not journal.has_waiting_changes(self.client, name):
             return None
         deletes = state.facts.is_stored and can_withdraw(self._store, state, slot_ms, now_ms)
 
@@ -152,9 +152,6 @@ class JobChanges:
 
             return Edit(plan, edit.finish)
 
-        if self._may_be_created_unseen(state):
-            self._deferrer.defer([Deferred(name, prepare_for_stored_job, check=lambda _state, _now_ms: None)])
-            return True
         if journal.has_waiting_changes(self.client, name):
             self._deferrer.read_existing(name)
         if not state.facts.is_stored or not only_if(state):
@@ -187,10 +184,6 @@ class JobChanges:
             else:
                 others.append(name)
         return self._deferrer.defer(waiting), others
-
-    def _may_be_created_unseen(self, state: JobState) -> bool:
-        """Return whether a job is unknown, but an earlier call that cannot be seen may have created it."""
-        return self._route.has_unknown_changes and not state.facts.is_defined and self._may_be_stored(state.job)
 
     # Calls that act at once
 

@@ -90,11 +90,6 @@ class Route:
             return False
         return self.atomic is None or self.django_connection() is not None
 
-    @property
-    def has_unknown_changes(self) -> bool:
-        """Whether the transaction's earlier changes are unknown, because Django does not show its callbacks."""
-        return self.atomic is not None and transactions.commit_callbacks(self.atomic) is None
-
     def waits_for(self, name: str) -> Transaction | None:
         """Return the transaction for whose commit a change of a job waits, or None if it is written now.
 

@@ -34,8 +34,15 @@ class Atomic:
 
     @property
     def entries(self) -> list[Any]:
-        entries = commit_callbacks(self.connection)
-        return [] if entries is None else entries
+        """Django's list of `on_commit` callbacks.
+
+        Django replaces the list object at each rollback, and also at other times, such as a commit. So if two reads
+        return the same object, no rollback has happened between them.
+        """
+        with best_effort("Django", "find the changes of jobs in an open transaction"):
+            callbacks: list[Any] = self.connection.run_on_commit
+            return callbacks
+        return []
 
     @property
     def savepoint_count(self) -> object:
@@ -208,15 +215,3 @@ def after_each_atomic_block(callback: Callable[[], None]) -> Iterator[None]:
         yield
     finally:
         atomic.__exit__ = real_exit
-
-
-def commit_callbacks(connection: Any) -> list[Any] | None:
-    """Return a connection's list of `on_commit` callbacks, or None if it is unknown.
-
-    Django replaces the list object at each rollback, and also at other times, such as a commit. So if two calls return
-    the same object, no rollback has happened between them.
-    """
-    with best_effort("Django", "find the changes of jobs in an open transaction"):
-        callbacks: list[Any] = connection.run_on_commit
-        return callbacks
-    return None
