@@ -1,4 +1,4 @@
-"""A driver that lacks an undocumented name is rejected when the store is opened."""
+"""A driver that lacks a name which the backend imports is rejected when the store is opened."""
 
 from importlib.metadata import version
 
@@ -22,7 +22,7 @@ except leaselib.ConfigurationError as error:
 @pytest.mark.parametrize(
     ("package", "scheme", "name", "removal"),
     [
-        ("redis", "redis", "_sock", "redis.Connection = object"),
+        ("redis", "redis", "Retry", "del redis.retry.Retry"),
         ("psycopg", "postgresql", "conninfo_attempts", "del psycopg.conninfo.conninfo_attempts"),
     ],
     ids=["redis", "psycopg"],
