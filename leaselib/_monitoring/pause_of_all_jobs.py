@@ -1,8 +1,8 @@
 """Decide whether all jobs are paused, or only some of them, for `status` and the dashboard.
 
 A pause of all jobs and its resume both write to each live job, so either can stop halfway, as when a web server ends
-the request. The action's mark shows that (see `_jobs.pauses.entries`). An import and release 2.0.0 write no mark,
-so the jobs that have been read are examined too.
+the request. The action's mark shows that (see `_jobs.pauses.entries`). An import writes no mark, nor did
+release 2.0.0, so the jobs that have been read are examined too.
 """
 
 from collections.abc import Iterable, Sequence
@@ -77,5 +77,5 @@ def _was_missed(job: JobView, pauses: PausesByHandler, now_ms: int) -> bool:
     hold = pauses.hold_of("", job.name)
     if hold is None or not hold.is_active(now_ms):
         return False
-    # Release 2.0.0 exempts a job in code only through its record, which then has a pause that ended during the hold.
+    # Release 2.0.0 exempted a job in code only through its record, which then has a pause that ended during the hold.
     return job.override_changed_at is None or to_ms(job.override_changed_at) < hold.since_ms

@@ -50,7 +50,7 @@ _GUARDED_KEYS = ("version", "due", "paused", "schedule", "failures", "doubt", ra
 def of_job(state: JobState) -> Doubt | None:
     """Return what is in doubt of a job.
 
-    Release 2.0.0 leaves the key behind when it deletes a job or gives it a new schedule, so leave out what that ends.
+    Release 2.0.0 left the key behind when it deleted a job or gave it a new schedule, so leave out what that ended.
     """
     facts, found = state.facts, state.facts.doubt
     if found is None or is_deleted(state):

@@ -6,12 +6,10 @@ There are five kinds of `HANDLER_PAUSES` entry:
 - The *hold*, under the name `HOLD`. A pause of all jobs is written to the record of each job that can still run, and
   the hold extends it to the others, such as those that are created meanwhile. Instances start no stored job during it.
 - A *release*, which ends the hold early for some jobs, because they were resumed by name or prefix. Release
-  2.0.0 also writes one when a handler is resumed.
+  2.0.0 also wrote one when a handler was resumed.
 - The *mark*, under the name `UNFINISHED`. A pause or resume of all jobs writes it first, and deletes it after the last
-  job. It quotes the hold, and no longer counts once that has changed, because release 2.0.0 would leave it behind.
+  job. It quotes the hold, and no longer counts once that has changed, because release 2.0.0 could leave it behind.
 - The `LastRestore`, under the name `RESTORE`. While a restore checks a rewound store, it stops all stored jobs.
-
-Release 2.0.0 ignores the mark and the last restore as malformed.
 """
 
 import json
