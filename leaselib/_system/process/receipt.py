@@ -21,6 +21,9 @@ from leaselib._util.logs import get_logger
 WAIT_S = 30
 MAX_CANCEL_WAIT_MS = 1_000
 """How long a fork waits for the thread to end. A log handler may block it."""
+EARLY_CHECK_MS = 1_000
+"""A fork makes the check itself if it is due this soon. A thread that logs is listed in `threading`, so it must not do
+so before Python has counted the threads after that fork."""
 
 _log = get_logger("leaselib.scheduler")
 _awaited: list[StartReceipt] = []
@@ -77,6 +80,8 @@ class StartReceipt:
         if self._timer is not None and self.is_awaited_here:
             timer, self._timer = self._timer, None
             timer.cancel()
+            if not self._is_checked and clock.SYSTEM.boot_ms() >= self._deadline_ms - EARLY_CHECK_MS:
+                self._check()
 
     def _resume(self) -> None:
         if self._timer is None and self.is_awaited_here and not self._is_checked:

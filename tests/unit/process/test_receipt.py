@@ -27,24 +27,24 @@ def test_only_the_master_reports_an_unsigned_receipt(monkeypatch, caplog, meanwh
 
 
 FORKING_MASTER = """
-import logging, warnings
+import logging, time, warnings
 from leaselib._system.process import receipt
 from tests.support.waiting import until
 
 warnings.simplefilter("error", DeprecationWarning)
 logging.basicConfig(stream=sys.stdout, level=logging.ERROR)
 scheduler = Scheduler("memory://")  # This installs the fork hooks.
-receipt.WAIT_S = 1
+# As on a busy machine, logging is slow, and so is the step from leaselib's fork hook to Python's count of threads.
+logging.getLogger().handlers[0].addFilter(lambda record: time.sleep(0.2) or True)
+os.register_at_fork(after_in_parent=lambda: time.sleep(0.1))
+receipt.WAIT_S = 2
 receipt.StartReceipt().expect()
 
-def fork_workers():
-    for _ in range(50):
-        os.fork() or os._exit(0)
-        os.wait()
-
-for _ in range(2):  # The second round comes after the check.
-    fork_workers()
-    until(lambda: len(os.listdir("/proc/self/task")) == 1)
+end_s = time.monotonic() + receipt.WAIT_S + 0.2  # So the check falls between two forks.
+while time.monotonic() < end_s:
+    os.fork() or os._exit(0)
+    os.wait()
+until(lambda: len(os.listdir("/proc/self/task")) == 1)
 """
 
 
