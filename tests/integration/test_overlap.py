@@ -52,9 +52,9 @@ def test_backlog_runs_once_and_only_a_server_gets_following_batches(store, relea
     assert bool(released) == (store._has_server and not store.sharded)
 
 
+@pytest.mark.system
+@pytest.mark.parametrize("store_name", ["redis", "postgres"])
 def test_internal_error_between_two_batches_loses_neither(store, released, monkeypatch, caplog):
-    if not store._has_server or store.sharded:
-        pytest.skip("The store gets no following batches.")
     errors = [RuntimeError("a bug")]
     release, wait = Coordinator.release_following, Workers.wait_for_quick_runs
 
