@@ -15,5 +15,7 @@
 | `decoding` | Nothing: it checks the values that were read from a store |
 
 Instances of different releases share these formats, so JSON keys and array orders must never change. The formats of a
-job's record and of a run are in `_leases`, and that of an export is in `_operations.transfer`.
+job's record and of a run are in `_leases`, and that of an export is in `_operations.transfer`. A job's definition is in
+`_jobs.definitions.registry`, and the entries of pauses are in `_jobs.pauses.entries`. An entry that serves a single
+task, such as an alert or the progress of a scan, is defined with that task.
 """
