@@ -100,14 +100,18 @@ class Surveyor:
         self._watched: list[str] = []
         self._over_budget_until_ms = 0
 
+    @property
+    def is_over_budget(self) -> bool:
+        """Whether a recent survey has found that the jobs' large values exceed `LARGE_VALUE_BUDGET`."""
+        return clock.SYSTEM.boot_ms() < self._over_budget_until_ms
+
     def take(self, listing: JobListing, counts: Counts, now: datetime) -> Survey:
         """Return the current survey. `counts` are those of the listing."""
-        now_ms = clock.SYSTEM.boot_ms()
-        if counts["all"].value <= SAMPLE_LIMIT and now_ms >= self._over_budget_until_ms:
+        if counts["all"].value <= SAMPLE_LIMIT and not self.is_over_budget:
             try:
                 return self._take(listing, counts, now, is_complete=True)
             except TooMuchToRead:
-                self._over_budget_until_ms = now_ms + OVER_BUDGET_TTL_MS
+                self._over_budget_until_ms = clock.SYSTEM.boot_ms() + OVER_BUDGET_TTL_MS
         return self._take(listing, counts, now, is_complete=False)
 
     def _take(self, listing: JobListing, counts: Counts, now: datetime, *, is_complete: bool) -> Survey:

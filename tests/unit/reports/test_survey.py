@@ -9,6 +9,7 @@ from leaselib._monitoring.reports import survey
 from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH
 from leaselib._monitoring.reports.survey import ROSTER_TTL_MS, Surveyor
 from leaselib._operations.storage import JOBS_PER_QUERY
+from leaselib.cli import run_command
 from tests.support.records.job_records import HOUR, START
 
 LATER = At(START + HOUR)
@@ -44,3 +45,11 @@ def test_store_with_many_large_values_is_surveyed_like_one_with_many_jobs(script
         assert found.is_complete == (len(found.jobs) == len(names)) == is_complete
         assert [job.name for job in found.jobs if job.paused] == names[-1:]
         assert found.may_hide_problems == (listing.awaits_sweep and not is_complete)
+
+
+def test_status_reads_no_page_of_jobs_beside_a_survey_that_is_over_budget(scripted, monkeypatch, capsys):
+    monkeypatch.setattr(survey, "LARGE_VALUE_BUDGET", 10 * MAX_KEPT_LENGTH)
+    monkeypatch.setattr("leaselib.cli._store.overview", lambda *_, **__: pytest.fail("The page was read."))
+    scripted.store.put_jobs(StoredJob(f"job{n}", "mail", LATER, {"text": "x" * MAX_KEPT_LENGTH}) for n in range(150))
+    assert run_command(["status"], "sqlite:///jobs.db", scripted.store) == 0
+    assert "150 jobs" in capsys.readouterr().out
