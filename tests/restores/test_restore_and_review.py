@@ -11,12 +11,14 @@ import pytest
 from leaselib import At, Every, MemoryStore, RunRefusedError, Scheduler, StoreError, overview
 from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._jobs.one_offs.withdrawals import calling_run
-from leaselib._leases.requests import FindJobs
+from leaselib._jobs.pauses.entries import HOLD
+from leaselib._leases.requests import FindJobs, UpdateJobMetadata
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.rescheduling import Rescheduling
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._operations.transfer.importing import Importer
+from leaselib._operations.transfer.restoring import Restorer
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
 from leaselib.testing import Simulation
@@ -720,3 +722,145 @@ def test_older_backup_puts_no_slot_in_doubt_that_the_newer_one_shows_as_done(sit
         site.cli(f"restore {name}.jsonl --yes")
     site.cli("review --all --release --yes")
     assert (site.repair()["report"], site.repair()["digest"]) == ([1, 6], [6])
+
+
+def test_backup_is_not_imported_until_every_job_of_a_rewound_store_is_held(site, tmp_path):
+    rewind_after(site, tmp_path, lambda store: site.records.put("newer", At(START + 10 * HOUR)))
+    send_batch = site.store.send_batch
+
+    def refuse_one_job(requests, *args, **kwargs):
+        return [
+            StoreError("It is locked.", job="due")
+            if isinstance(request, UpdateJobMetadata) and request.job == "due"
+            else send_batch([request], *args, **kwargs)[0]
+            for request in requests
+        ]
+
+    with mock.patch.object(site.store, "send_batch", refuse_one_job):
+        assert "It is locked" in site.cli("restore current.jsonl --rewound --yes", code=1)
+    assert site.store.get_job("newer") is None
+    assert "has not finished" in " ".join(site.cli("status").split())
+    site.cli("restore current.jsonl --rewound --yes")
+    assert {"due", "newer"} <= dict(site.in_doubt()).keys()
+
+
+def test_export_decides_on_an_unfinished_run_only_with_a_success_of_the_same_slot(site, tmp_path):
+    stored_runs.run(site.store, "digest", "running")  # The export also has the success of 02:00.
+    (tmp_path / "current.jsonl").write_text(export(site.store))
+    site.cli("restore current.jsonl --yes")
+    assert len(site.store.unfinished(["digest"])) == 1
+
+
+def test_backup_keeps_no_checkpoint_of_a_call_with_other_arguments(site, tmp_path):
+    site.store.put_job("cut-off", "remind", At(START + 2 * HOUR), kwargs={"key": "new"})
+    (tmp_path / "current.jsonl").write_text(export(site.store))
+    site.lose_store()
+    site.cli("restore current.jsonl --yes")
+    site.cli("review cut-off --release")
+    assert site.store.unfinished(["cut-off"]) == []
+
+
+@pytest.mark.parametrize("was_paused_before", [False, True])
+def test_newer_export_brings_back_the_pause_of_a_handler(site, tmp_path, was_paused_before):
+    if was_paused_before:
+        site.store.pause(handler="remind", reason="Old")
+    rewind_after(site, tmp_path, lambda store: store.pause(handler="remind", reason="New"))
+    assert "Restored 10 of the backup's 10" in site.cli("restore current.jsonl --rewound --yes")
+    assert read_handler_pauses(site.store._bind(10)).own["remind"].reason == "New"
+
+
+def test_hold_that_release_1_2_exported_as_a_handlers_pause_does_not_stop_a_rewound_store(site, tmp_path):
+    rewind_after(site, tmp_path, lambda store: store.pause(handler="mail"))
+    backup = tmp_path / "current.jsonl"
+    backup.write_text(backup.read_text().replace('"mail"', json.dumps(HOLD)))
+    site.cli("restore current.jsonl --rewound --yes")
+    assert not read_handler_pauses(site.store._bind(10)).stops_all_jobs("remind", site.records.wall_ms())
+
+
+def start_extra_run(site, job, status):
+    stored_runs.run(site.store, job, status, slot_ms=site.records.wall_ms(), reason="manual", sets_due=False)
+
+
+@pytest.fixture
+def digest_with_checkpoint(site):
+    stored_runs.run(site.store, "digest", "released", checkpoint="3")
+    site.cli("restore --rewound --yes")
+    site.records.set_time(5, 40)
+
+
+@pytest.mark.usefixtures("digest_with_checkpoint")
+def test_checkpoint_continues_although_its_run_was_purged(site):
+    site.store.purge("digest")
+    site.cli("review digest --release")
+    assert site.checkpoint("digest") == "3"
+
+
+@pytest.mark.usefixtures("digest_with_checkpoint")
+def test_release_keeps_the_checkpoint_while_another_run_is_in_its_way(site):
+    start_extra_run(site, "digest", "released")
+    assert "Repeat the command when that run has ended" in " ".join(site.cli("review digest --release", code=1).split())
+    site.store.cancel("digest")
+    site.cli("review digest --release")
+    assert site.checkpoint("digest") == "3"
+
+
+def restore_into_new_store(site, tmp_path, create_jobs):
+    """Make a backup now, lose the store at 08:30, create jobs again, and restore the backup."""
+    (tmp_path / "current.jsonl").write_text(export(site.store))
+    site.records.set_time(8, 30)
+    site.lose_store()
+    create_jobs()
+    site.cli("restore current.jsonl --yes")
+
+
+def test_unfinished_extra_run_in_a_backup_is_not_in_doubt(site, tmp_path):
+    start_extra_run(site, "report", "running")
+    restore_into_new_store(site, tmp_path, lambda: site.records.register("report"))
+    assert {row["state"] for row in site.rows() if row["job"] == "report"} == {"failed", "not started"}
+
+
+def test_one_off_in_code_that_waited_for_a_pause_at_the_backup_is_in_doubt(site, tmp_path):
+    launch = At(START + 6 * HOUR).describe()
+    site.records.register("launch", launch)
+    site.store.pause("launch", until=START + 7 * HOUR)
+    restore_into_new_store(site, tmp_path, lambda: site.records.register("launch", launch))
+    assert "launch" in dict(site.in_doubt())
+
+
+def test_stored_job_stays_although_the_backup_has_a_job_in_code_of_its_name(site):
+    site.lose_store()
+    site.records.set_time(2)
+    site.store.put_job("report", "remind", Every(days=1))
+    site.records.set_time(5, 30)
+    site.cli("restore backup.jsonl --yes")
+    assert site.store.get_job("report").handler == "remind"
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+def test_deleted_job_stops_the_restore_only_with_an_unfinished_run(site, has_run):
+    site.lose_store()
+    site.records.put("due", At(START + 5 * HOUR))
+    if has_run:
+        stored_runs.run(site.store, "due", "running")
+    keep = Restorer._keep
+
+    def delete_first(restorer, jobs):
+        site.store.delete_job("due")
+        return keep(restorer, jobs)
+
+    with mock.patch.object(Restorer, "_keep", delete_first):
+        text = " ".join(site.cli("restore backup.jsonl --yes", code=int(has_run)).split())
+    assert ("still has an unfinished run" in text) == has_run
+
+
+def test_restore_names_no_run_as_abandoned_whose_job_is_in_the_backup(site):
+    site.lose_store()
+    assert "called remind" not in " ".join(site.cli("restore backup.jsonl --yes").split())
+
+
+def test_pause_of_all_jobs_that_has_run_out_is_not_extended_to_a_job_in_code(site):
+    site.store.pause(until=START + 6 * HOUR)
+    site.records.set_time(7)
+    site.records.register("new")
+    site.cli("restore --rewound --yes")
+    assert stored_runs.state_of(site.store, "new").facts.last_bulk_pause is None
