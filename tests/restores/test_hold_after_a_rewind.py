@@ -1,0 +1,107 @@
+"""What an instance does once it has noticed a rewind, without real servers. `test_rewinds.py` has those."""
+
+import copy
+import threading
+from itertools import chain, repeat
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from leaselib import At, StoreError
+from leaselib._engine.runtime.rewinds import Rewinds
+from leaselib._jobs.fleet.marks import Rewind
+from leaselib._operations.rewinds import RewindHold
+from leaselib._operations.storage import read_handler_pauses
+from leaselib._util.clock import from_ms, to_ms
+from leaselib.cli import run_command
+from tests.support.harness import Work, World
+from tests.support.records import stored_runs
+from tests.support.records.job_records import HOUR, START
+
+LONG_LOSS = Rewind(to_ms(START + 3 * HOUR), is_brief=False, successes=frozenset(), own_tokens=frozenset(), epoch=None)
+
+
+@pytest.fixture
+def store(scripted):
+    """Return a store at 03:30 that was last intact at 03:00. Its one-offs are for 01:00, 02:00 and 09:00."""
+    scripted.stop("a")
+    for name, hour in {"running": 1, "due": 2, "later": 9}.items():
+        scripted.put(name, At(START + hour * HOUR))
+    scripted.set_time(1)
+    stored_runs.run(scripted.store, "running", "running")
+    scripted.set_time(3, 30)
+    return scripted.store
+
+
+def held_jobs(store, rewind=LONG_LOSS):
+    hold = RewindHold(store._bind(), rewind)
+    hold.apply()
+    return hold.jobs
+
+
+def test_long_loss_holds_the_one_offs_that_may_have_run_and_asks_for_a_review(store):
+    assert held_jobs(store) == {"running", "due"}
+    assert store.unfinished(["running"]) == []
+    assert read_handler_pauses(store._bind()).last_restore.stage == "unreviewed"
+
+
+@pytest.mark.parametrize(("job", "hour"), [("running", 1), ("due", 2)])
+def test_brief_loss_holds_only_what_the_instance_has_completed(store, job, hour):
+    successes = frozenset({(job, to_ms(START + hour * HOUR)), ("later", to_ms(START))})
+    assert held_jobs(store, LONG_LOSS._replace(is_brief=True, successes=successes)) == {job}
+
+
+def test_job_that_was_put_after_the_rewind_is_not_held(store):
+    store.put_job("new", "remind", At(START + 2 * HOUR))
+    assert "new" not in held_jobs(store)
+
+
+def test_job_that_is_deleted_during_the_hold_is_not_put_in_doubt(store):
+    end_runs = RewindHold._end_runs
+
+    def delete_afterwards(hold, states):
+        end_runs(hold, states)
+        store.delete_job("running")
+
+    with mock.patch.object(RewindHold, "_end_runs", delete_afterwards):
+        assert held_jobs(store) == {"due"}
+
+
+@pytest.mark.parametrize(("intact_hour", "is_held"), [(3, False), (4, True)])
+def test_review_counts_only_for_an_earlier_rewind(store, scripted, intact_hour, is_held):
+    for command in ("restore --rewound", "review --all --release", "review --all --upcoming --release"):
+        assert run_command([*command.split(), "--yes"], "memory://", store) == 0
+    scripted.set_time(4, 30)
+    assert ("due" in held_jobs(store, LONG_LOSS._replace(intact_ms=to_ms(START + intact_hour * HOUR)))) == is_held
+
+
+@pytest.mark.parametrize(
+    ("is_transient", "is_stopping", "advice"),
+    [(True, False, "has held work of 2 jobs"), (True, True, "Cause: No."), (False, False, "Cause: No.")],
+)
+def test_hold_is_repeated_only_after_an_outage_of_a_running_instance(store, is_transient, is_stopping, advice):
+    group = SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run())
+    instance, emit = SimpleNamespace(open_rewinds=1), mock.Mock()
+    responses = chain([StoreError("No.", transient=is_transient)], repeat(store.ping()))
+    with mock.patch.object(store, "ping", side_effect=responses):
+        Rewinds(store, group, instance, emit=emit, is_stopping=lambda: is_stopping).start(LONG_LOSS)
+    assert (advice in emit.call_args.kwargs["error"], instance.open_rewinds) == (True, 0)
+
+
+def test_rewind_is_reported_while_a_stored_job_runs_and_another_waits_for_its_takeover():
+    world, rewinds = World(), []
+    world.work = lambda instance, attempt: Work(600_000)
+    instance = world.instance(workers=1)
+    instance.coordinator.instance.on_rewind = rewinds.append
+    instance.add_handler()
+    world.store.put_job("export", "send", At(from_ms(world.store_ms)))
+    world.advance(5_000)
+    world.store.put_job("import", "send", At(from_ms(world.store_ms)))
+    stored_runs.run(world.store, "import", "released")
+    dump = copy.deepcopy(world.store._data)
+    world.advance(60_000)
+    world.store._data = dump
+    world.advance(10_000)
+    (run,) = stored_runs.state_of(world.store, "export").unfinished
+    assert [rewind.own_tokens for rewind in rewinds] == [{run.token}]
