@@ -72,7 +72,7 @@ class JobChanges:
         waiting: list[Deferred] = []
         joined_earlier: list[Put] = []
         written: list[str] = []
-        may_join_session = route.connection is not None and not route.is_direct
+        may_join_transaction = route.connection is not None and not route.is_direct
 
         def written_now() -> Iterator[Put]:
             """Yield the jobs lazily, because there may be millions. Set aside those that take another route."""
@@ -82,12 +82,12 @@ class JobChanges:
                 elif self._before_write(put.name, route.connection) is not route.connection:
                     joined_earlier.append(put)
                 else:
-                    if route.atomic is not None or may_join_session:
+                    if may_join_transaction:
                         written.append(put.name)
                     yield put
 
         count = self._jobs(route.connection).put_all(written_now())
-        if written or not route.follow():
+        if not route.follow():
             self._after_write(route.connection, written, self._target.wake)
         return count + self._deferrer.defer(waiting) + sum(map(self.put, joined_earlier))
 
