@@ -70,7 +70,7 @@ class Limiter(HandlerLimiter):
                 due_times.append(limit.next_claim_ms(self._lead_ms()))
             if not self._is_start_near(now_ms):
                 due_times.append(math.ceil(limit.next_start_ms) - MAX_TURN_MS)
-        if may_send and not turn.in_flight and (turn.is_held or self._wants_turn(now_ms)):
+        if may_send and (turn.is_held or self._wants_turn(now_ms)):
             due_times.append(turn.due_ms)
         if may_send and self._needs_count(now_ms):
             due_times.append(self._count_due_ms)
