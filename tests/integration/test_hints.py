@@ -2,13 +2,14 @@
 
 import os
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from urllib.parse import urlsplit
 
 import pytest
 from flask import Flask
 
 from leaselib import At
+from leaselib._engine.runtime.hint_thread import HintThread
 from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
 from tests.support.plugins.deadlines import deadline
@@ -103,6 +104,15 @@ def test_false_hints_start_nothing(url):
         assert len(worker.ran) == 1
         health = worker.scheduler.health()
         assert (health.internal_errors, health.store_reachable) == (0, True)
+
+
+def test_worker_without_a_running_instance_does_not_listen_and_ignores_a_late_hint(url):
+    with web_process(url) as scheduler:
+        scheduler.handler("mail")(lambda: None)
+        with closing(HintThread(scheduler._internals.launcher, scheduler._internals.application)) as hint_thread:
+            hint_thread.start_if_useful()
+            hint_thread._apply([Hint("mail", "job", 0)])
+            assert leaselib_threads() == []
 
 
 def test_web_process_gets_no_thread_or_connection(proxy):

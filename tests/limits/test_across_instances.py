@@ -3,12 +3,14 @@
 import pytest
 
 from leaselib import At, Every
+from leaselib._engine.core.limits.limiter import MAX_SAMPLED_JOBS, SAMPLE_INTERVAL_MS
 from leaselib._leases.formats.limits import turn_record_name
 from leaselib._leases.requests import DeleteExpiredJob, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib._util.validation import could_name_job
 from tests.search.seeded_core.limits import HEARTBEAT_MS, LEASE_MS, LimitedSite
 from tests.support.harness import Delivery, lost_response
+from tests.support.records import stored_runs
 
 
 def site_with(instances=3, jobs=0, workers=4, **limits):
@@ -231,3 +233,38 @@ def test_record_of_the_turn_is_hidden_and_expires():
     assert not site.store.send_request(DeleteExpiredJob(name))
     site.store_offset_ms += 86_400_000
     assert site.store.send_request(DeleteExpiredJob(name))
+
+
+@pytest.mark.parametrize(("workers", "holds_back"), [(1, False), (2, True)])
+def test_backlog_waits_for_the_limit_only_if_all_places_are_taken(workers, holds_back):
+    site = site_with(instances=1, jobs=5, workers=workers, concurrency=2, duration_ms=lambda: 60_000)
+    site.advance(5_000)
+    assert site.instances["i0"].coordinator.instance.report().limits["mail"].holds_back == holds_back
+
+
+def test_backlog_behind_stuck_runs_is_counted_every_few_minutes():
+    site = LimitedSite(concurrency=2, duration_ms=lambda: 10**9)
+    site.add_instance(workers=2, lease=90, heartbeat=30)
+    site.enqueue(5)
+    site.advance(SAMPLE_INTERVAL_MS + 30_000)
+    assert sum(getattr(request.body, "count_limit", None) == MAX_SAMPLED_JOBS for request in site.requests) == 2
+
+
+def test_places_are_counted_by_one_request_at_a_time():
+    site = site_with(instances=1, concurrency=2, latency_ms=100)
+    site.store.put_job("elsewhere", "other", At(from_ms(site.store_ms)))
+    stored_runs.run(site.store, "elsewhere", "running")  # A search must then read that job in a second round trip.
+    site.requests.clear()
+    site.enqueue(1)
+    first_call(site)
+    assert sum(getattr(request.body, "index_name", "") == "running" for request in site.requests) == 1
+
+
+def test_backlog_leaves_the_starts_of_a_low_rate_to_a_waiting_takeover():
+    site = site_with(instances=1, jobs=40, per_second=2, duration_ms=lambda: 1_200)
+    site.advance(2_000)
+    site.add_instance()
+    site.crash(site.calls[-1].instance)
+    site.advance(LEASE_MS + 2 * HEARTBEAT_MS + 1_000)
+    assert any(call.attempt == 2 for call in site.calls)
+    assert site.peak_rate(with_takeovers=True) == 2

@@ -15,6 +15,7 @@ import django
 import pytest
 from django.conf import settings
 from django.db import connection, connections, transaction
+from django.test import TestCase
 
 from leaselib import At, Cron, Scheduler
 from leaselib._system.hosts import internals
@@ -440,3 +441,11 @@ def test_withdrawal_between_a_handlers_put_and_its_commit(scheduler, simulation,
     scheduler.put_job("poll", "poll", At(NOW))
     simulation.advance(days=2)
     assert len(slots) == 1 + by_itself
+
+
+@pytest.mark.parametrize("was_called", [False, True])
+def test_rollback_does_not_call_a_job_withdrawn_whose_callback_a_test_has_run(scheduler, caplog, was_called):
+    caplog.set_level(logging.INFO, "leaselib")
+    with atomic(commits=False), TestCase.captureOnCommitCallbacks(execute=was_called):
+        scheduler.enqueue("mail")
+    assert ("has withdrawn" in caplog.text) == (not was_called)

@@ -22,7 +22,9 @@ from sqlalchemy import event
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from leaselib import At, ConfigurationError, Scheduler, StoreError, open_store
+from leaselib import At, ConfigurationError, Cron, Scheduler, StoreError, open_store
+from leaselib._leases.requests import UpdateJobMetadata
+from leaselib._operations.transactions import writing
 from leaselib._system.hosts import flask_sessions, web_requests
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import FakeContext, Simulation
@@ -678,3 +680,67 @@ def test_save_in_a_session_does_not_repeat_an_early_start(site):
             simulation.advance(hours=1)
         simulation.advance(days=2)
     assert calls == [1]
+
+
+def test_cancel_of_a_job_that_the_session_has_deleted_waits_too(site):
+    site.scheduler.put_job("remind", "mail", TOMORROW)
+    site.execute()
+    site.scheduler.delete_job("remind")
+    assert site.scheduler.cancel("remind") == []
+    site.db.session.rollback()
+    assert site.stored() == ["mail"]
+
+
+def test_pause_in_a_session_that_has_only_read_takes_no_lock_on_a_shared_file(tmp_path):
+    url = f"sqlite:///{tmp_path}/app.db"
+    site, scheduler = Site("plain scheduler", url), Scheduler(url)
+    scheduler.put_job("remind", "mail", TOMORROW)
+    with closing(scheduler.store), site.app.app_context():
+        site.execute("BEGIN")
+        site.execute("SELECT 1")
+        scheduler.pause("remind")
+        with closing(open_store(url)) as other_process:
+            is_paused = other_process.get_job("remind").paused
+        site.db.session.remove()
+        site.db.engine.dispose()
+    assert is_paused
+
+
+@pytest.mark.parametrize(("step", "is_named"), [("_write_batch", True), ("_finish_batch", False)])
+def test_exit_during_a_commit_is_logged_only_if_a_job_is_still_unwritten(site, caplog, step, is_named):
+    original = getattr(writing, step)
+
+    def exit_first(*args, **kwargs):
+        writing.report_cut_off([threading.current_thread()])
+        return original(*args, **kwargs)
+
+    site.execute()
+    name = site.scheduler.enqueue("mail")
+    with mock.patch.object(writing, step, exit_first):
+        site.db.session.commit()
+    assert [name in message for message in caplog.messages] == ([True] if is_named else [])
+
+
+def test_run_now_of_a_recurring_job_does_not_wait_for_the_commit(site):
+    with Simulation(site.scheduler) as simulation:
+        calls = []
+        site.scheduler.handler("sync")(lambda: calls.append("sync"))
+        site.scheduler.put_job("sync", "sync", Cron("0 0 1 1 *"))
+        simulation.advance(5)
+        site.execute()
+        assert site.scheduler.run_now("sync") == "won"
+        site.db.session.rollback()
+        simulation.advance(5)
+    assert calls == ["sync"]
+
+
+def test_puts_that_change_nothing_write_nothing_at_the_commit(site):
+    store = site.scheduler.store
+    site.scheduler.put_job("remind", "mail", TOMORROW)
+    site.execute()
+    for _ in range(2):
+        site.scheduler.put_job("remind", "mail", TOMORROW)
+    with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send_batch:
+        site.db.session.commit()
+    requests = [request for call in send_batch.call_args_list for request in call.args[0]]
+    assert (bool(requests), [each for each in requests if isinstance(each, UpdateJobMetadata)]) == (True, [])

@@ -58,6 +58,7 @@ ERRORS = {
     "group": ExceptionGroup("several", [KeyError()]),
     "exit": SystemExit(3),
     "not imported": type("Error", (Exception,), {"__module__": "this"})(),
+    "named like another class": type("Thread", (Exception,), {"__module__": "threading"})(),
 }
 UNSTORABLE = {"object": object(), "datetime": datetime.now(UTC), "large": "x" * 1_000_000, "nan": float("nan")}
 
@@ -238,6 +239,12 @@ def test_class_of_an_error_is_not_imported(simulation):
     with pytest.raises(ValueError, match="Import its module first"):
         _ = error.exception_class
     assert "this" not in sys.modules
+
+
+def test_class_of_an_error_is_always_an_exception(simulation):
+    (error,) = after(simulation, fail.enqueue("named like another class")).errors
+    with pytest.raises(ValueError, match=r"not imported an exception 'threading\.Thread'"):
+        _ = error.exception_class
 
 
 @pytest.mark.parametrize("kind", UNSTORABLE)

@@ -401,3 +401,18 @@ def test_rerun_of_a_finished_job_stays_paused_in_another_store(tmp_path):
     assert state.facts.last_bulk_pause is not None
     old.store.close()
     new.store.close()
+
+
+def test_second_pause_restores_the_slot_of_a_one_off_in_code_whose_claim_the_first_has_refused(site):
+    site.add("code", At(START + HOUR))
+    site.scheduler.pause("job")
+    site.simulation.kill()
+    site.at(1, 30)
+    slot_ms = to_ms(START + HOUR)
+    refusal = {"due": None, "skipped": [slot_ms, "paused", 1]}
+    site.simulation.store.send_request(UpdateJobMetadata.of("job", refusal))
+    site.scheduler.pause("job", until=START + 2 * HOUR)
+    assert state_of(site.simulation.store, "job").facts.due_ms == slot_ms
+    site.simulation.start()
+    site.at(2, 5)
+    assert (site.calls, site.lost()) == ([1], [])

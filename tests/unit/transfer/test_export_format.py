@@ -288,3 +288,12 @@ def test_job_with_an_incomplete_record_is_left_out_and_the_export_has_no_end(key
     store.put_job("job", "send", Every(60))
     store.send_request(UpdateJobMetadata.of("job", {key: None}))
     assert [type(line) for line in export_lines(store._bind(1), ExportResult())] == [Header]
+
+
+@pytest.mark.parametrize(
+    ("status", "error", "result_error"),
+    [("success", None, "It is too large."), ("failed", "The result was not stored. It is too large.", None)],
+)
+def test_only_a_success_has_an_error_of_its_result(status, error, result_error):
+    run = RunItem(0, status, error, result_error=result_error)
+    assert decode_line(encode_line(JobItem("report", runs=(run,)))).runs == (run,)

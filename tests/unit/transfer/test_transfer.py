@@ -3,6 +3,7 @@
 import json
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count, product
+from unittest import mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from leaselib._jobs.missing.work import MissingWork
 from leaselib._jobs.one_offs import run_requests
 from leaselib._jobs.one_offs.withdrawals import calling_run
 from leaselib._leases.metadata import MAX_MISSING_RANGES
-from leaselib._leases.requests import DeleteExpiredJob, Heartbeat, Release, UpdateJobMetadata
+from leaselib._leases.requests import DeleteExpiredJob, Heartbeat, ListRuns, Release, UpdateJobMetadata
 from leaselib._leases.run_input import RunInput
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
@@ -491,3 +492,11 @@ def test_own_zone_of_a_job_is_exported_and_restored():
     assert text.count('"tz"') == 1
     load(target, text)
     assert str(target.get_job("own").schedule.tz) == "Asia/Tokyo"
+
+
+def test_export_does_not_search_the_history_of_a_job_with_one_run(old):
+    old.put_job("failed", "remind", At(old.now()))
+    run(old, "failed", "failed")
+    with mock.patch.object(old, "send_batch", wraps=old.send_batch) as send_batch:
+        assert '"failed"' in export(old)
+    assert not [each for call in send_batch.call_args_list for each in call.args[0] if isinstance(each, ListRuns)]
