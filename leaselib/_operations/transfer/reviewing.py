@@ -135,7 +135,8 @@ class Decisions(BulkActions):
         run = RunItem(slot_ms, "unfinished", None, checkpoint.slot_ms, checkpoint.text, current_definition(state))
         claim, release = run_requests(JobItem(state.job, runs=(run,)), state.facts.version)
         response, _ = self._store.send_all([claim, release])
-        if not isinstance(response, ClaimResponse) or response.outcome != "won":
+        assert isinstance(response, ClaimResponse)
+        if response.outcome != "won":
             raise StoreError(
                 f"Job {state.job!r} cannot continue from its checkpoint now, because another of its runs is in the "
                 "way. Repeat the command when that run has ended."
