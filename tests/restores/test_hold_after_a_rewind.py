@@ -9,13 +9,16 @@ from unittest import mock
 import pytest
 
 from leaselib import At, StoreError
+from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._engine.runtime.rewinds import Rewinds
 from leaselib._jobs.fleet.marks import Rewind
+from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.requests import ListEntries, UpdateJobMetadata
 from leaselib._operations.rewinds import RewindHold
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
-from tests.support.harness import Work, World
+from tests.support.harness import Work, World, spec
 from tests.support.records import stored_runs
 from tests.support.records.job_records import HOUR, START
 
@@ -68,6 +71,26 @@ def test_job_that_is_deleted_during_the_hold_is_not_put_in_doubt(store):
         assert held_jobs(store) == {"due"}
 
 
+@pytest.mark.parametrize("is_transient", [False, True])
+def test_error_of_one_job_stops_the_hold_only_if_a_repetition_can_help(store, is_transient):
+    send_batch = store.send_batch
+
+    def refuse_one_job(requests, *args, **kwargs):
+        return [
+            StoreError("No.", transient=is_transient, job="due")
+            if isinstance(request, UpdateJobMetadata) and request.job == "due"
+            else send_batch([request], *args, **kwargs)[0]
+            for request in requests
+        ]
+
+    with mock.patch.object(store, "send_batch", refuse_one_job):
+        if is_transient:
+            with pytest.raises(StoreError, match="No"):
+                held_jobs(store)
+        else:
+            assert held_jobs(store) == {"running"}
+
+
 @pytest.mark.parametrize(("intact_hour", "is_held"), [(3, False), (4, True)])
 def test_review_counts_only_for_an_earlier_rewind(store, scripted, intact_hour, is_held):
     for command in ("restore --rewound", "review --all --release", "review --all --upcoming --release"):
@@ -105,3 +128,15 @@ def test_rewind_is_reported_while_a_stored_job_runs_and_another_waits_for_its_ta
     world.advance(10_000)
     (run,) = stored_runs.state_of(world.store, "export").unfinished
     assert [rewind.own_tokens for rewind in rewinds] == [{run.token}]
+
+
+@pytest.mark.parametrize(
+    ("timing", "has_mark"), [(Timing(), True), (Timing().without_control(), False)], ids=["instance", "single run"]
+)
+def test_only_a_lasting_instance_writes_a_mark(timing, has_mark):
+    world, state = World(), InstanceState("a", WorkerCapacity(4), timing)
+    state.on_rewind = mock.Mock()
+    instance = world.instance(spec(every=60), workers=state)
+    world.advance(65_000)
+    assert instance.events("start")
+    assert bool(world.store.send_request(ListEntries(EntryKind.MARKS))) == has_mark

@@ -12,6 +12,7 @@ from leaselib import At, Every, MemoryStore, RunRefusedError, Scheduler, StoreEr
 from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._jobs.one_offs.withdrawals import calling_run
 from leaselib._jobs.pauses.entries import HOLD
+from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
 from leaselib._operations.repair.plan import plan_repair
 from leaselib._operations.rescheduling import Rescheduling
@@ -864,3 +865,81 @@ def test_pause_of_all_jobs_that_has_run_out_is_not_extended_to_a_job_in_code(sit
     site.records.register("new")
     site.cli("restore --rewound --yes")
     assert stored_runs.state_of(site.store, "new").facts.last_bulk_pause is None
+
+
+def test_stored_job_that_was_put_again_gets_neither_old_runs_nor_a_resume(site):
+    site.lose_store()
+    site.store.put_job("digest", "remind", Every(hours=1))
+    with mock.patch.object(site.store, "send_batch", wraps=site.store.send_batch) as send_batch:
+        site.cli("restore backup.jsonl --yes")
+    requests = [request for call in send_batch.call_args_list for request in call.args[0]]
+    claimed = {request.job for request in requests if isinstance(request, ClaimRequest)}
+    assert claimed & {"digest", "done"} == {"done"}  # The store would refuse a claim without the job's version.
+    assert ("digest", "not started") in site.in_doubt()
+    assert site.store.runs("digest") == []
+    assert stored_runs.state_of(site.store, "digest").facts.last_own_pause is None
+
+
+@pytest.mark.parametrize(("schedule", "is_added"), [(Every(hours=2), True), (None, False)], ids=["changed", "reset"])
+def test_job_that_was_created_again_gets_its_changed_schedule_unless_that_was_reset(site, tmp_path, schedule, is_added):
+    site.store.reschedule("report", Every(hours=3))
+    site.store.reschedule("report", schedule)
+    restore_into_new_store(site, tmp_path, lambda: site.records.register("report"))
+    assert (stored_runs.state_of(site.store, "report").facts.override is not None) == is_added
+
+
+def test_backup_keeps_the_pause_of_a_handler_in_a_store_that_was_not_rewound(site, tmp_path):
+    site.store.pause(handler="remind", reason="Old")
+    restore_into_new_store(site, tmp_path, lambda: site.store.pause(handler="remind", reason="New"))
+    assert read_handler_pauses(site.store._bind(10)).own["remind"].reason == "New"
+
+
+def test_unfinished_run_of_a_job_that_is_deleted_in_the_backup_too_is_no_error(site, tmp_path):
+    site.store.delete_job("live")
+    (tmp_path / "current.jsonl").write_text(export(site.store))
+    site.cli("restore current.jsonl --yes")
+    assert site.store.get_job("live") is None
+    assert len(site.store.unfinished(["live"])) == 1
+
+
+def test_withdrawn_run_of_a_rewound_store_is_not_named_as_abandoned(site):
+    site.store.delete_job("live")
+    assert "called remind" not in " ".join(site.cli("restore --rewound --yes").split())
+
+
+def test_release_requests_nothing_for_a_checkpoint_whose_rerun_has_ended(site):
+    site.cli("restore --rewound --yes")
+    site.records.rerun("cut-off", START + 2 * HOUR, "failed")
+    site.cli("review cut-off --release")
+    assert stored_runs.state_of(site.store, "cut-off").facts.run_requests == {}
+    assert site.repair() == {"cut-off": [2]}
+
+
+def test_repeated_restore_does_not_take_the_jobs_that_it_has_imported_for_gone(site):
+    run = Importer.run
+
+    def fail_afterwards(*args, **kwargs):
+        run(*args, **kwargs)
+        raise StoreError("The connection was lost.")
+
+    with mock.patch.object(Importer, "run", fail_afterwards):
+        site.cli("restore backup.jsonl --rewound --yes", code=1)
+    site.cli("restore backup.jsonl --rewound --yes")
+    assert site.in_doubt() == PAST | UPCOMING
+    assert [row["job"] for row in site.rows() if row["gone"]] == []
+
+
+def test_restore_stays_unfinished_if_it_cannot_read_a_run_that_it_must_end(site):
+    job_states = site.store.job_states
+
+    def fail_for_one_job(jobs, counted, *args):
+        states = job_states(jobs, counted, *args)
+        if counted == 0 and "live" in states:  # The earlier read, which saves the checkpoint, succeeds.
+            states["live"] = StoreError("Its shard is unavailable.", transient=True, job="live")
+        return states
+
+    with mock.patch.object(site.store, "job_states", fail_for_one_job):
+        assert "Its shard is unavailable" in " ".join(site.cli("restore --rewound --yes", code=1).split())
+    site.cli("restore --rewound --yes")
+    assert site.store.unfinished(["live"]) == []
+    assert ("live", "unfinished") in site.in_doubt()

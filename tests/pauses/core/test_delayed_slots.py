@@ -416,3 +416,12 @@ def test_second_pause_restores_the_slot_of_a_one_off_in_code_whose_claim_the_fir
     site.simulation.start()
     site.at(2, 5)
     assert (site.calls, site.lost()) == ([1], [])
+
+
+@either_end
+def test_pause_that_ended_before_the_time_of_a_one_off_in_code_does_not_delay_it(site, is_timed):
+    site.add("code", At(START + HOUR))
+    site.pause((0, 30), (0, 40), "job", is_timed=is_timed)
+    assert state_of(site.simulation.store, "job").facts.delayed_until_ms <= to_ms(START)
+    site.at(1, 5)
+    assert (site.calls, site.lost(), site.alerts) == ([1], [], [])

@@ -297,3 +297,8 @@ def test_job_with_an_incomplete_record_is_left_out_and_the_export_has_no_end(key
 def test_only_a_success_has_an_error_of_its_result(status, error, result_error):
     run = RunItem(0, status, error, result_error=result_error)
     assert decode_line(encode_line(JobItem("report", runs=(run,)))).runs == (run,)
+
+
+def test_stored_job_keeps_the_time_until_which_its_work_is_done():
+    job = decode_line(json.dumps(JOB))._replace(done_until_ms=60_000)
+    assert decode_line(encode_line(job)) == job
