@@ -4,6 +4,7 @@ import os
 import shlex
 import shutil
 import stat
+import subprocess
 import sys
 import sysconfig
 from pathlib import Path
@@ -70,3 +71,14 @@ def skip_missing(name: str) -> NoReturn:
     """Skip the test with a message that says how to install the missing program."""
     hint = INSTALL_HINTS.get(name, f"apt-get install {name}")
     pytest.skip(f"{name} was not found. To install it: {hint}")
+
+
+def printed_words(program: str, folder: Path, *arguments: str) -> list[str]:
+    """Run Python code in a new process, and return the words of its output."""
+    environment = {**os.environ, "PYTHONPATH": str(PROJECT_ROOT)}
+    command = [sys.executable, "-c", program, *arguments]
+    ended = subprocess.run(
+        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout.split()

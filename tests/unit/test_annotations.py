@@ -6,8 +6,7 @@ from unittest import mock
 import pytest
 
 from leaselib import RedisStore, Scheduler
-from tests.support.programs import PROJECT_ROOT
-from tests.unit.test_imports import run_program
+from tests.support.programs import PROJECT_ROOT, printed_words
 
 SOURCES = sorted(set(PROJECT_ROOT.glob("leaselib/**/*.py")) - set(PROJECT_ROOT.glob("leaselib/docs/**/*.py")))
 
@@ -30,7 +29,7 @@ def public_modules():
 
 @pytest.mark.slow
 def test_every_public_object_has_a_signature_and_type_hints(tmp_path):
-    assert set(run_program(DJANGO_PROJECT + INSPECT, tmp_path, *public_modules())) >= {
+    assert set(printed_words(DJANGO_PROJECT + INSPECT, tmp_path, *public_modules())) >= {
         "leaselib.Scheduler.handler",
         "leaselib.Scheduler.running",
         "leaselib.JobView",
@@ -42,7 +41,7 @@ def test_every_public_object_has_a_signature_and_type_hints(tmp_path):
 
 @pytest.mark.slow
 def test_annotations_need_no_optional_package(tmp_path):
-    inspected = run_program(WITHOUT_EXTRAS + INSPECT, tmp_path, "leaselib", "leaselib.dashboard")
+    inspected = printed_words(WITHOUT_EXTRAS + INSPECT, tmp_path, "leaselib", "leaselib.dashboard")
     assert {"leaselib.RedisStore.__init__", "leaselib.PostgresStore.__init__"} <= set(inspected)
 
 
