@@ -83,7 +83,7 @@ class TaskHandler:
         job = scheduler.view(name)
         if job is not None and job.error is not None:
             raise StoreError(job.error, job=name)
-        if job is None or job.handler != self.name or job.removed:
+        if job is None or job.handler != self.name:
             return None
         call = cast("Call", job.kwargs)
         history = History.of_view(job)
