@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 from flask import Flask
 
-from leaselib import At
+from leaselib import At, Scheduler
 from leaselib._engine.runtime.hint_thread import HintThread
 from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
@@ -113,6 +113,14 @@ def test_worker_without_a_running_instance_does_not_listen_and_ignores_a_late_hi
             hint_thread.start_if_useful()
             hint_thread._apply([Hint("mail", "job", 0)])
             assert leaselib_threads() == []
+
+
+def test_worker_does_not_listen_on_a_store_without_hints():
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail")(lambda: None)
+    with scheduler, closing(HintThread(scheduler._internals.launcher, scheduler._internals.application)) as hint_thread:
+        hint_thread.start_if_useful()
+        assert "leaselib-hints" not in leaselib_threads()
 
 
 def test_web_process_gets_no_thread_or_connection(proxy):

@@ -1,16 +1,19 @@
 """A handler's `concurrency` and `rate` hold across instances. `tests/search/seeded_core` adds random faults."""
 
+from unittest import mock
+
 import pytest
 
 from leaselib import At, Every
 from leaselib._engine.core.limits.limiter import MAX_SAMPLED_JOBS, SAMPLE_INTERVAL_MS
 from leaselib._leases.formats.limits import turn_record_name
-from leaselib._leases.requests import DeleteExpiredJob, UpdateJobMetadata
+from leaselib._leases.requests import DeleteExpiredJob, GetJobStates, UpdateJobMetadata
 from leaselib._util.clock import from_ms
 from leaselib._util.validation import could_name_job
 from tests.search.seeded_core.limits import HEARTBEAT_MS, LEASE_MS, LimitedSite
-from tests.support.harness import Delivery, lost_response
+from tests.support.harness import Delivery, Work, lost_response
 from tests.support.records import stored_runs
+from tests.support.records.scripted_records import malformed
 
 
 def site_with(instances=3, jobs=0, workers=4, **limits):
@@ -268,3 +271,32 @@ def test_backlog_leaves_the_starts_of_a_low_rate_to_a_waiting_takeover():
     site.advance(LEASE_MS + 2 * HEARTBEAT_MS + 1_000)
     assert any(call.attempt == 2 for call in site.calls)
     assert site.peak_rate(with_takeovers=True) == 2
+
+
+def test_jobs_wait_while_the_record_of_the_turn_is_malformed():
+    site = site_with(instances=1, jobs=1, concurrency=1)
+    execute, name = site.store.execute, turn_record_name("mail")
+
+    def damage(requests, timeout):
+        (request,) = requests
+        reads_turn = isinstance(request, GetJobStates) and name in request.jobs
+        return [[malformed(name)]] if reads_turn else execute(requests, timeout)
+
+    with mock.patch.object(site.store, "execute", damage):
+        site.advance(5_000)
+    assert site.calls == []
+    site.advance(5_000)
+    assert site.unfinished() == []
+
+
+def test_hung_call_of_another_handler_takes_no_place():
+    site = site_with(instances=1, concurrency=1)
+    instance, call = site.instances["i0"], site.work
+    instance.add_handler("other", max_runtime=1)
+    site.work = lambda *_: Work(10**9, abort_delay_ms=10**9)
+    site.store.put_job("other", "other", At(from_ms(site.store_ms)))
+    site.advance(60_000)
+    site.work = call
+    site.enqueue(1)
+    site.advance(5_000)
+    assert site.unfinished() == []

@@ -3,10 +3,19 @@
 import pytest
 
 from leaselib._jobs.fleet.members import Fleet
-from leaselib._jobs.pauses.effects import covered_from_ms, is_paused, next_run_ms, pause_end_ms, paused_periods
+from leaselib._jobs.pauses.effects import (
+    covered_from_ms,
+    delayed_from_ms,
+    is_paused,
+    next_run_ms,
+    pause_end_ms,
+    paused_periods,
+    was_delayed,
+)
 from leaselib._jobs.pauses.entries import PausesByHandler
+from leaselib._jobs.pauses.plans import bulk_pause_changes, plan_following_hold
 from leaselib._leases.formats.entries import Entry
-from leaselib._leases.metadata import Pause
+from leaselib._leases.metadata import RESTORE_ACTOR, Pause
 from leaselib._leases.rules import MIN_TIME_MS
 from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job
 
@@ -68,3 +77,28 @@ def test_ended_pause_of_a_handler_is_not_listed():
     entries = [Entry(handler, 0, pause.encode()) for handler, pause in pauses.items()]
     assert list(Fleet([], PausesByHandler(entries)).paused_handlers(NOW)) == ["send"]
     assert Fleet([]).paused_handlers(NOW) == {}
+
+
+def test_recurring_job_runs_at_its_next_slot_and_not_at_the_end_of_a_pause():
+    assert next_run_ms(MINUTELY, 8 * M, [pause(M, AHEAD - 1)], NOW, last_slot_waits=True) == AHEAD
+
+
+@pytest.mark.parametrize(("is_one_off", "from_ms"), [(True, 4 * M), (False, None)])
+def test_delay_whose_pause_an_older_release_has_replaced_holds_only_for_a_one_off(is_one_off, from_ms):
+    assert delayed_from_ms(job(delayed_from=[5 * M, 4 * M]).facts, NOW, is_one_off=is_one_off) == from_ms
+
+
+@pytest.mark.parametrize(("actor", "is_delayed"), [("ann", True), (RESTORE_ACTOR, False)])
+def test_one_off_in_code_runs_after_a_resume_unless_that_ends_a_restore(actor, is_delayed):
+    facts = job(text=ONE_OFF.describe(), due=8 * M, paused=list(Pause(9 * M, 9 * M, actor, ""))).facts
+    assert was_delayed(facts, 8 * M, NOW) == is_delayed
+
+
+@pytest.mark.parametrize(
+    ("since_ms", "removed_ms", "is_resumed"),
+    [(2 * M, None, True), (M, None, False), (M, 0, True), (6 * M, 0, False)],
+    ids=["same pause", "imported pause", "hidden job", "later pause of a hidden job"],
+)
+def test_job_that_a_resume_of_all_jobs_has_missed_keeps_another_pause(since_ms, removed_ms, is_resumed):
+    facts = job(**bulk_pause_changes(pause(since_ms, None), None), removed=removed_ms).facts
+    assert (plan_following_hold(facts, pause(2 * M, 5 * M), NOW) is not None) == is_resumed

@@ -327,6 +327,21 @@ def test_callback_between_two_changes_of_a_job_keeps_its_place(scheduler, job):
     assert (scheduler.get_job(job).kwargs, scheduler.get_job(job).paused) == ({"v": 2}, True)
 
 
+def test_callback_between_two_changes_of_a_job_follows_its_own_transaction():
+    scheduler = Scheduler("memory://")
+
+    def delete_and_roll_back():
+        with transaction.atomic(using="other"):
+            scheduler.delete_job("mail", using="other")
+            transaction.set_rollback(True, using="other")
+
+    with transaction.atomic():
+        scheduler.put_job("mail", "welcome", TOMORROW, kwargs={"v": 1})
+        transaction.on_commit(delete_and_roll_back)
+        scheduler.put_job("mail", "welcome", TOMORROW, kwargs={"v": 2}, replace=False)
+    assert stored_kwargs(scheduler, "mail") == {"v": 1}
+
+
 @pytest.mark.parametrize("error", [ZeroDivisionError, SystemExit, KeyboardInterrupt])
 def test_changes_are_written_although_a_callback_raises(scheduler, job, error):
     with pytest.raises(error), transaction.atomic():  # noqa: PT012
@@ -442,6 +457,15 @@ def test_extra_run_of_a_job_that_the_transaction_has_locked_names_the_cause(join
         transaction.set_rollback(True)
 
 
+def passes(test_case):
+    test_case.setUpClass()
+    result = test_case().defaultTestResult()
+    test_case()(result)
+    test_case.tearDownClass()
+    test_case.doClassCleanups()
+    return result.wasSuccessful()
+
+
 @pytest.mark.parametrize("aliases", [("default", "other"), ("other", "default")], ids="-".join)
 def test_test_case_leaves_no_job_that_two_of_its_databases_have_changed(aliases):
     scheduler = Scheduler("memory://")
@@ -453,12 +477,20 @@ def test_test_case_leaves_no_job_that_two_of_its_databases_have_changed(aliases)
             for version, alias in enumerate(aliases):
                 scheduler.put_job("mail", "welcome", TOMORROW, kwargs={"v": version}, using=alias)
 
-    Test.setUpClass()
-    result = Test().defaultTestResult()
-    Test()(result)
-    Test.tearDownClass()
-    Test.doClassCleanups()
-    assert (result.wasSuccessful(), list(scheduler.find_jobs())) == (True, [])
+    assert (passes(Test), list(scheduler.find_jobs())) == (True, [])
+
+
+def test_test_case_with_two_databases_gets_no_warning(caplog):
+    hosts._suggest_using.cache_clear()
+
+    class Test(TestCase):
+        databases = frozenset(["default", "other"])
+
+        def runTest(self):
+            Scheduler("memory://").enqueue("welcome")
+
+    assert passes(Test)
+    assert "using=" not in caplog.text
 
 
 def test_tries_follow_the_database_that_using_names():

@@ -24,10 +24,11 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from leaselib import At, ConfigurationError, Cron, Scheduler, StoreError, open_store
 from leaselib._leases.requests import UpdateJobMetadata
-from leaselib._operations.transactions import writing
+from leaselib._operations.transactions import journal, writing
 from leaselib._system.hosts import flask_sessions, web_requests
 from leaselib.integrations.flask import Jobs
 from leaselib.testing import FakeContext, Simulation
+from tests.support.records.scripted_records import malformed
 from tests.support.records.typed_arguments import TYPED
 from tests.support.servers.postgres_servers import postgres_server
 from tests.support.servers.redis_servers import RedisServer
@@ -744,3 +745,33 @@ def test_puts_that_change_nothing_write_nothing_at_the_commit(site):
         site.db.session.commit()
     requests = [request for call in send_batch.call_args_list for request in call.args[0]]
     assert (bool(requests), [each for each in requests if isinstance(each, UpdateJobMetadata)]) == (True, [])
+
+
+def test_job_that_becomes_malformed_while_its_change_waits_shows_its_error(site):
+    site.scheduler.put_job("remind", "mail", TOMORROW)
+    site.execute()
+    site.scheduler.delete_job("remind")
+    error = malformed("remind")
+    assert journal.OwnChanges(site.scheduler.store._bind()).apply({"remind": error}, 0) == {"remind": error}
+
+
+@pytest.mark.parametrize("has_arrived", [False, True], ids=["lost request", "lost reply"])
+def test_retry_at_the_commit_writes_the_changes_of_a_job_only_if_they_are_missing(site, has_arrived):
+    store, updates = site.scheduler.store, []
+    send_batch = store.send_batch
+
+    def fail_first_update(requests, *args, **kwargs):
+        if any(isinstance(each, UpdateJobMetadata) for each in requests):
+            updates.append(requests)
+            if len(updates) == 1:
+                if has_arrived:
+                    send_batch(requests, *args, **kwargs)
+                raise StoreError("The connection was lost.", transient=True)
+        return send_batch(requests, *args, **kwargs)
+
+    site.execute()
+    for version in (1, 2):
+        site.scheduler.put_job("remind", "mail", TOMORROW, kwargs={"v": version})
+    with mock.patch.object(store, "send_batch", fail_first_update):
+        site.db.session.commit()
+    assert (len(updates), store.get_job("remind").kwargs) == (1 if has_arrived else 2, {"v": 2})

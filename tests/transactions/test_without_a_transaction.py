@@ -1,5 +1,7 @@
-"""A call outside a transaction says nothing about commits or Django."""
+"""A call outside a transaction says nothing about commits or Django, and retries only if that is safe."""
 
+from contextlib import nullcontext
+from itertools import chain, repeat
 from unittest import mock
 
 import pytest
@@ -24,3 +26,22 @@ def test_error_of_enqueue_does_not_claim_that_rows_are_committed():
     with refusing, pytest.raises(StoreError, match="read-only") as error:
         scheduler.enqueue("mail")
     assert "transaction" not in str(error.value)
+
+
+def test_interrupted_enqueue_logs_nothing_about_a_commit(caplog):
+    scheduler = Scheduler("memory://")
+    with mock.patch.object(scheduler.store, "send_batch", side_effect=SystemExit), pytest.raises(SystemExit):
+        scheduler.enqueue("mail")
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize(("retention", "is_retried"), [("1h", True), (1, False)])
+def test_enqueue_is_not_retried_if_the_job_could_run_and_expire_meanwhile(retention, is_retried):
+    scheduler = Scheduler("memory://")
+    replies = chain([StoreError("The connection was lost.", transient=True)], repeat(mock.DEFAULT))
+    failing_once = mock.patch.object(
+        scheduler.store, "send_batch", wraps=scheduler.store.send_batch, side_effect=replies
+    )
+    with failing_once, nullcontext() if is_retried else pytest.raises(StoreError, match="may not be stored"):
+        scheduler.enqueue("mail", retention=retention)
+    assert len(list(scheduler.find_jobs())) == is_retried

@@ -40,6 +40,7 @@ settings.configure(
 django.setup()
 
 from leaselib.integrations.django import scheduler  # noqa: E402
+from leaselib.integrations.django._tasks import handlers  # noqa: E402
 from leaselib.integrations.django.backend import TaskBackend  # noqa: E402
 
 calls = []
@@ -404,3 +405,18 @@ def test_slow_listener_sends_one_signal_for_all_tries(sent):
             has_ended.set()
             until(lambda: sent[-1][0] == "finished", "the signal")
     assert [name for name, *_ in sent] == ["enqueued", "started", "started", "finished"]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_purged", "count"), [("failed", False, 1), ("failed", True, 0), ("interrupted", False, 0)]
+)
+def test_late_event_sends_a_signal_only_for_a_stored_run_that_it_has_ended(simulation, sent, name, is_purged, count):
+    after(simulation, fail.enqueue("plain"))
+    (job,) = scheduler.find_jobs()
+    event = mock.Mock(job=job.name, handler=job.handler, slot=scheduler.view(job.name).last.slot)
+    event.name = name
+    if is_purged:
+        scheduler.store.purge(job.name)
+    sent.clear()
+    handlers._on_end_of_attempt(event)
+    assert len(sent) == count

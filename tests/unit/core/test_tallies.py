@@ -13,7 +13,7 @@ from leaselib._leases.requests import PutEntry
 from leaselib._monitoring.reports.activity import HOUR, read_activity, read_handler_history
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.testing import Simulation
-from tests.support.harness import START_MS, Work, World, lost_request, lost_response, spec
+from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response, spec
 from tests.support.harness.core_scenarios import MINUTE_MS, TAKEOVER_BOUND_MS
 
 HOUR_MS = 60 * MINUTE_MS
@@ -184,3 +184,15 @@ def test_housekeeping_deletes_entries_after_a_day():
         world.advance(13 * HOUR_MS)
     assert list(find_overdue(world.store, lambda: True)) == []
     assert [entry.name for entry in world.store.list_entries(EntryKind.TALLIES)] == ["recent"]
+
+
+def test_failure_in_the_same_batch_as_a_write_is_stored_by_the_next_one():
+    """The read that precedes the failure's report returns just as the first write is due."""
+    world = World()
+    put_jobs(world, 2)
+    work = {"job0": Work(1_000), "job1": Work(5_500, error="boom")}
+    world.work = lambda instance, attempt: work[attempt.job.name]
+    world.inject(Delivery(back_ms=500), "states")
+    worker(world)
+    world.advance(3 * MINUTE_MS)
+    assert (counts(world.store), len(writes(world))) == ((1, 1), 2)
