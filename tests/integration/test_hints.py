@@ -71,14 +71,15 @@ def test_foreign_text_is_no_hint(text):
 def test_worker_starts_the_jobs_of_a_closed_response_without_a_poll(url):
     with web_process(url) as web, dedicated_worker(url, **RARE_POLLS) as worker:
         app = Flask(__name__)
-        long_names = [f"{number}{'😀' * 199}" for number in range(5)]  # These need several messages.
+        long_handler = "😀" * 160  # Five of its hints need several messages.
+        worker.scheduler.handler(long_handler)(lambda ctx: worker.ran.append(ctx.job))
+        long_names = []
 
         @app.get("/")
         def view():
             web.enqueue("mail", delay="1h")
             web.enqueue("handled_elsewhere")
-            for name in long_names:
-                web.put_job(name, "mail", At(web.store.now()))
+            long_names.extend(web.enqueue(long_handler) for _ in range(5))
             return iter([web.enqueue("mail")])
 
         worker.wait_until_listening(web)
@@ -86,6 +87,24 @@ def test_worker_starts_the_jobs_of_a_closed_response_without_a_poll(url):
             assert set(worker.hinted) == {"probe"}
             names = {*long_names, response.text}
         until(lambda: set(worker.ran) == names == set(worker.hinted) - {"probe"})
+
+
+def test_hint_omits_a_name_that_the_application_has_chosen(url):
+    with web_process(url) as web, closing(web.store._open_hint_listener()) as listener:
+        listener.subscribe(10)
+        now = At(web.store.now())
+        with request():
+            web.put_job("reset:ann@example.com", "mail", now)
+        assert decode_hints(until(lambda: listener.receive(0.1))) == [Hint("mail", "", now.slot_ms)]
+
+
+@pytest.mark.slow
+def test_worker_finds_a_named_job_without_a_poll(url):
+    with web_process(url) as web, dedicated_worker(url, **RARE_POLLS) as worker:
+        worker.wait_until_listening(web)
+        with request():
+            web.put_job("sync:7", "mail", At(web.store.now()))
+        until(lambda: worker.ran == ["sync:7"])
 
 
 @pytest.mark.slow

@@ -113,7 +113,8 @@ class SchedulerInternals:
             was_rolled_back = isinstance(job, NewOneOff) and job.due_slot_ms is None
             if was_rolled_back or not isinstance(job.schedule, At):
                 continue
-            hints.append(Hint(job.handler, job.name, job.schedule.slot_ms).encode())
+            generated_name = job.name if isinstance(job, NewOneOff) else ""
+            hints.append(Hint(job.handler, generated_name, job.schedule.slot_ms).encode())
             if engine is not None and self.can_run(job.name, job.handler):
                 engine.end_jitter(job.name, job.schedule.slot_ms)
                 if has_joined:  # The poll after the write may have come before the caller's commit.

@@ -12,7 +12,11 @@ MAX_MESSAGE_BYTES = 7_900
 
 
 class Hint(NamedTuple):
-    """A one-off that can start now."""
+    """A one-off that can start now.
+
+    Users without access to the store can read hints. So `job` is empty if the application has chosen the name, which
+    may contain an address or a token. The worker then polls at once, but waits out the jitter.
+    """
 
     handler: str
     job: str
