@@ -3,6 +3,7 @@
 import os
 import time
 from contextlib import ExitStack, closing
+from datetime import timedelta
 from urllib.parse import urlsplit
 
 import pytest
@@ -99,12 +100,18 @@ def test_hint_omits_a_name_that_the_application_has_chosen(url):
 
 
 @pytest.mark.slow
-def test_worker_finds_a_named_job_without_a_poll(url):
+def test_worker_ends_the_jitter_of_named_jobs_unless_another_job_has_their_time(url):
     with web_process(url) as web, dedicated_worker(url, **RARE_POLLS) as worker:
         worker.wait_until_listening(web)
+        now = web.store.now()
+        earlier = At(now - timedelta(milliseconds=1))
+        web.put_job("of an open request", "mail", earlier)
         with request():
-            web.put_job("sync:7", "mail", At(web.store.now()))
-        until(lambda: worker.ran == ["sync:7"])
+            web.put_job("sync:6", "mail", earlier)
+            web.put_job("sync:7", "mail", At(now))
+            web.put_job("sync:8", "mail", At(now))
+        until(lambda: len(worker.ran) == 4)
+        assert set(worker.hinted) - {"probe"} == {"sync:7", "sync:8"}
 
 
 @pytest.mark.slow
@@ -117,7 +124,7 @@ def test_false_hints_start_nothing(url):
         web.put_job("paused", "mail", due, paused=True)
         web.put_job("foreign", "other", due)
         false_hints = [("later", later.slot_ms), ("paused", due.slot_ms), ("foreign", due.slot_ms)]
-        false_hints += [("", -1), ("\0\ud800", 10**100)]
+        false_hints += [("", -1), ("", 10**100), ("\0\ud800", 10**100)]
         web.store._send_hints(["junk", *(Hint("mail", *hint).encode() for hint in false_hints)])
         worker.assert_prompt(web)
         assert len(worker.ran) == 1

@@ -1,11 +1,14 @@
 """The thread in which a dedicated worker receives hints, so that it starts a web request's jobs without its poll."""
 
 import threading
+from collections import Counter
 from contextlib import closing, suppress
 
 from leaselib._engine.runtime.interface import Application
 from leaselib._engine.runtime.launcher import ProcessLauncher
 from leaselib._leases.formats.hints import Hint, decode_hints
+from leaselib._leases.requests import FindJobs
+from leaselib._leases.rules import MAX_TIME_MS, MIN_TIME_MS
 from leaselib._leases.time_limits import REQUEST_TIMEOUT_S
 from leaselib._operations.hint_listener import HintListener
 from leaselib._util import clock, threads
@@ -88,10 +91,31 @@ class HintThread:
         own_hints = [hint for hint in hints if hint.handler in self._handlers]
         if engine is None or not own_hints:
             return
-        for hint in own_hints:
+        for hint in self._add_names(own_hints):
             engine.end_jitter(hint.job, hint.slot_ms)
         # Do not name the jobs to the poll. It would load them ahead of their turn, and trust the hint's handler.
         engine.poll_stored_jobs()
+
+    def _add_names(self, hints: list[Hint]) -> list[Hint]:
+        """Return the hints that name their jobs, and ask the store for the jobs of the others.
+
+        If a handler has more jobs at a time than hints for it, some belong to requests that may still be open. Then
+        all of those jobs keep their jitter.
+        """
+        named = [hint for hint in hints if hint.job]
+        counts = Counter(hint for hint in hints if not hint.job and MIN_TIME_MS <= hint.slot_ms <= MAX_TIME_MS)
+        if not counts:
+            return named
+        queries = [
+            FindJobs("due", hint.handler, min_ms=hint.slot_ms, max_ms=hint.slot_ms, limit=count + 1)
+            for hint, count in counts.items()
+        ]
+        with suppress(StoreError):  # The poll reports an outage.
+            responses = self._launcher.store.send_requests(queries, REQUEST_TIMEOUT_S)
+            for (hint, count), found in zip(counts.items(), responses, strict=True):
+                if len(found.jobs) <= count:
+                    named += [hint._replace(job=entry.job) for entry in found.jobs]
+        return named
 
 
 def _receive_messages(listener: HintListener) -> list[bytes]:

@@ -15,7 +15,7 @@ class Hint(NamedTuple):
     """A one-off that can start now.
 
     Users without access to the store can read hints. So `job` is empty if the application has chosen the name, which
-    may contain an address or a token. The worker then polls at once, but waits out the jitter.
+    may contain an address or a token. The worker then finds the job in the store, by its handler and time.
     """
 
     handler: str
