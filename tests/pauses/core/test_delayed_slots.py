@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from leaselib import At, Cron, Every, Schedule, Scheduler
+from leaselib import At, Cron, Every, Schedule, Scheduler, StoreError
 from leaselib._jobs.wording.missing_work import LOST_IN_PAUSE
 from leaselib._leases.metadata import run_requests_of
 from leaselib._leases.requests import ClaimRequest, FindJobs, GetJobStates, UpdateJobMetadata
@@ -385,6 +385,19 @@ def test_pause_does_not_revive_a_one_off_in_code_that_was_deployed_too_late(site
     site.pause((3, 10), (4, 0), name, is_timed=is_timed)
     site.at(5)
     assert (site.calls, claims) == ([], [])
+
+
+@built_in
+def test_slot_of_a_pause_of_all_jobs_can_be_rerun_once_its_job_is_resumed(site, kind):
+    site.add(kind)
+    site.scheduler.pause()
+    site.at(1, 20)
+    with pytest.raises(StoreError, match="during a pause of all jobs"):
+        site.scheduler.rerun("job", START + HOUR)
+    site.scheduler.resume("job")
+    site.scheduler.rerun("job", START + HOUR)
+    site.at(2, 20)
+    assert (site.calls, site.lost()) == ([1, 2], [])
 
 
 def test_rerun_of_a_finished_job_stays_paused_in_another_store(tmp_path):
