@@ -2,8 +2,8 @@
 
 This is the hold of a restore (`_jobs.missing.doubt`), for fewer jobs, because the application goes on:
 
-- After a brief loss, as in a failover, an instance holds only the one-offs that it has itself completed. So nothing
-  waits that still has to run, however long the backlog is.
+- After a brief loss, as in a failover, an instance holds only the jobs that would repeat one of its own successes. So
+  a backlog goes on, however long it is.
 - After a longer loss, nobody knows what has run. Every one-off is held that was due when the store was last intact.
   The recurring slots up to then are in doubt too, but their jobs go on.
 """
@@ -48,6 +48,7 @@ class RewindHold:
         self._rewind = rewind
         self._until_ms = rewind.intact_ms + UNCHECKED_MS
         self._ended: set[str] = set()
+        self._last_success_ms = dict(sorted(rewind.successes))
 
     def apply(self) -> None:
         """Put the work in doubt. Raise StoreError if that must be repeated."""
@@ -81,7 +82,7 @@ class RewindHold:
 
     def _candidates(self) -> Iterable[str]:
         if self._rewind.is_brief:
-            return sorted(job for job, _ in self._rewind.successes)
+            return self._last_success_ms
         # A job with a pause in its record is not among the due ones, but may have been resumed since.
         others = [FindJobs("running"), FindJobs("code"), FindJobs("requested"), FindJobs("paused")]
         return chain(due_jobs(self._store, self._until_ms), names_in(self._store, others))
@@ -98,20 +99,30 @@ class RewindHold:
             return False  # The job is gone, or was put after the rewind.
         if state.job in self._ended or self._runs_to_end(state):
             return True
-        if rewind.is_brief:
-            return facts.is_stored and is_one_off(state) and (state.job, facts.due_ms) in rewind.successes
+        if rewind.is_brief and not self._has_lost_success(state):
+            return False
         is_due = facts.due_ms is not None and facts.due_ms <= self._until_ms
         return is_due or (not state.unfinished and bool(run_requests.slots_being_rerun(state, self._until_ms)))
 
+    def _has_lost_success(self, state: JobState) -> bool:
+        """Return whether the store has lost this instance's last success of a stored job.
+
+        A job in code needs no hold for that, because a running instance remembers which of its slots have passed.
+        """
+        slot_ms, newest = self._last_success_ms[state.job], state.newest
+        return state.facts.is_stored and (newest is None or newest.slot_ms < slot_ms or state.facts.due_ms == slot_ms)
+
     def _runs_to_end(self, state: JobState) -> list[RunRecord]:
-        """Return the runs of a stored one-off that look unfinished, but whose work a takeover could repeat."""
+        """Return the runs that look unfinished, but whose work a takeover could repeat.
+
+        These are the runs that this instance has recently completed, and after a long loss, all runs of stored
+        one-offs. Any other run is left alone, because another instance may still be running it.
+        """
         rewind = self._rewind
-        if not state.unfinished or not state.facts.is_stored or not is_one_off(state):
-            return []
         runs = [run for run in state.unfinished if run.token not in rewind.own_tokens]
-        if rewind.is_brief:
-            return [run for run in runs if (state.job, run.slot_ms) in rewind.successes]
-        return [run for run in runs if run.started_ms <= rewind.intact_ms]
+        if runs and not rewind.is_brief and state.facts.is_stored and is_one_off(state):
+            return [run for run in runs if run.started_ms <= rewind.intact_ms]
+        return [run for run in runs if (state.job, run.slot_ms) in rewind.successes]
 
     def _end_runs(self, states: list[JobState]) -> None:
         ending = {state.job: runs for state in states if (runs := self._runs_to_end(state))}

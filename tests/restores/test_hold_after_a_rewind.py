@@ -8,14 +8,16 @@ from unittest import mock
 
 import pytest
 
-from leaselib import At, StoreError
+from leaselib import At, Every, StoreError
 from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._engine.runtime.rewinds import Rewinds
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import ListEntries, UpdateJobMetadata
+from leaselib._operations.repair.queueing import plan_queue
 from leaselib._operations.rewinds import RewindHold
 from leaselib._operations.storage import read_handler_pauses
+from leaselib._operations.updates import update_job
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.cli import run_command
 from tests.support.harness import Work, World, spec
@@ -53,6 +55,39 @@ def test_long_loss_holds_the_one_offs_that_may_have_run_and_asks_for_a_review(st
 def test_brief_loss_holds_only_what_the_instance_has_completed(store, job, hour):
     successes = frozenset({(job, to_ms(START + hour * HOUR)), ("later", to_ms(START))})
     assert held_jobs(store, LONG_LOSS._replace(is_brief=True, successes=successes)) == {job}
+
+
+def brief_loss(job, hour):
+    return LONG_LOSS._replace(is_brief=True, successes=frozenset({(job, to_ms(START + hour * HOUR))}))
+
+
+@pytest.mark.parametrize(("success_hour", "is_held"), [(3, True), (2, False)], ids=["lost", "still stored"])
+def test_brief_loss_holds_a_rerun_that_the_instance_has_completed(store, success_hour, is_held):
+    slot_ms = stored_runs.run(store, "due", "failed", error="No.")
+    update_job(store._bind(), "due", lambda state, now_ms: plan_queue(state, [slot_ms], now_ms))
+    assert held_jobs(store, brief_loss("due", success_hour)) == ({"due"} if is_held else set())
+    assert stored_runs.queued_slots(store, "due") == ([] if is_held else [slot_ms])
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_brief_loss_does_not_repeat_the_slot_of_a_recurring_stored_job(scripted, has_started):
+    store = scripted.store
+    scripted.put("digest", Every(days=1, start=START + 3 * HOUR))
+    scripted.set_time(3, 0, 2)
+    if has_started:
+        stored_runs.run(store, "digest", "running")
+    assert held_jobs(store, brief_loss("digest", 3)) == {"digest"}
+    state = stored_runs.state_of(store, "digest")
+    assert (state.unfinished, state.facts.due_ms) == ((), to_ms(START + 27 * HOUR))
+    assert [entry.first_ms for entry in state.facts.doubt.slots] == [to_ms(START + 3 * HOUR)]
+
+
+def test_long_loss_leaves_a_recurring_run_that_another_instance_may_still_have(scripted):
+    scripted.put("digest", Every(days=1, start=START + 2 * HOUR))
+    scripted.set_time(2, 59)
+    stored_runs.run(scripted.store, "digest", "running")
+    scripted.set_time(3)
+    assert held_jobs(scripted.store) == set()
 
 
 def test_job_that_was_put_after_the_rewind_is_not_held(store):
