@@ -23,6 +23,7 @@ import tracemalloc
 import psutil
 
 from leaselib import Every, Scheduler
+from leaselib._engine.core import rewind_watch
 from leaselib.events import EVENT_NAMES
 from tests.support.waiting import until
 
@@ -31,6 +32,7 @@ INTERVAL_S = 0.025
 STABLE_READINGS = 3
 # Timers can refer to a finished run until its lease or `max_late` has passed, so both are short.
 OPTIONS = {"overlap": "allow", "history_size": 5, "lease": 3, "heartbeat": 0.5, "max_late": 2, "catch_up": 1}
+rewind_watch.BRIEF_LOSS_MS = 1_000  # For the same reason: the watch remembers each success for twice this time.
 
 
 def open_resources():

@@ -74,6 +74,9 @@ class RewindWatch:
         if lost_marks(self._seen, found):
             self._report(found, now_ms)
             self._history.clear()
+        # The history has about 50 readings, so let them share the names and marks that have not changed.
+        unchanged = {name: mark for name, mark in self._seen.items() if found.get(name) == mark}
+        found = unchanged | {name: mark for name, mark in found.items() if name not in unchanged}
         self._seen, self._intact_ms, self._epoch = found, sent_store_ms, self._core.health.epoch
         history, successes = self._history, self._successes
         if history and sent_store_ms < history[-1][0]:
