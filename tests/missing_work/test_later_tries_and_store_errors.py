@@ -89,6 +89,23 @@ def test_brief_error_of_the_whole_store_costs_no_try(site, failure_alerts, kind,
 
 
 @pytest.mark.parametrize("kind", ERRORS)
+def test_brief_error_of_the_whole_store_as_a_takeover_begins_costs_no_try(site, failure_alerts, kind):
+    store = FailingStore(site, ERRORS[kind], duration_s=2)
+
+    def die(ctx):
+        store.begins_at = lambda request: isinstance(request, GetJobStates) and attempts == [1, 2]
+        site.simulation.kill()
+
+    attempts = []
+    site.scheduler.handler("noted")(lambda ctx, text: (attempts.append(ctx.attempt), site.remind(ctx, text)))
+    site.play(die, fail, minutes=2, handler="noted")
+    site.simulation.start()
+    site.simulation.advance(minutes=15)
+    assert store.has_begun
+    assert (site.runs(), site.sent, failure_alerts) == ([("failed", 2), ("success", 1)], ["tea"], [])
+
+
+@pytest.mark.parametrize("kind", ERRORS)
 def test_error_of_the_whole_store_beyond_the_lease_only_delays_the_next_try(site, kind):
     store = FailingStore(site, ERRORS[kind], duration_s=190)
     site.simulation.start()

@@ -319,7 +319,7 @@ class Executor(ABC):
     def retry_block(self, on: ErrorTest, policy: RetryPolicy) -> RetryBlock:
         # setdefault gives the racing threads of a handler the same object.
         blocks = vars(self).setdefault("_retry_blocks", RetryBlocks(self.attempt))
-        return RetryBlock(blocks, on, policy, partial(self._outlast_outage, self._read_job))
+        return RetryBlock(blocks, on, policy, partial(self._outlast_outage, self._read_job, also_rejections=True))
 
     def _read_job(self) -> JobState:
         job = self.attempt.job
@@ -328,10 +328,11 @@ class Executor(ABC):
             raise state
         return state
 
-    def _outlast_outage[T](self, read: Callable[[], T]) -> T:
+    def _outlast_outage[T](self, read: Callable[[], T], *, also_rejections: bool = False) -> T:
         """Read from the store, and retry transient errors for the length of a lease.
 
         The run can survive a short outage, whereas an exception would fail it, and a failed run is not retried.
+        With `also_rejections`, retry any error of the whole store, such as a refused password.
         """
         give_up_ms = self._clock.boot_ms() + self.record.lease_ms
         while True:
@@ -339,7 +340,8 @@ class Executor(ABC):
                 with Patience():  # Extend the timeout while a slow store keeps answering.
                     return read()
             except StoreError as error:
-                if not error.transient or self._clock.boot_ms() >= give_up_ms:
+                may_pass = error.transient or (also_rejections and error.job is None)
+                if not may_pass or self._clock.boot_ms() >= give_up_ms:
                     raise
                 if self.wait(READ_RETRY_S, until=lambda: False):
                     raise self.aborted_error() from error
