@@ -132,6 +132,16 @@ def test_failed_early_start_stays_listed_after_a_save(site):
     assert site.finish() == 1
 
 
+@pytest.mark.parametrize("is_early", [True, False], ids=["started early", "at its time"])
+def test_failed_one_off_that_is_postponed_and_put_back_is_done_once(site, is_early):
+    site.create("stored")
+    site.is_down = True
+    site.scheduler.run_now("mail") if is_early else site.simulation.advance(hours=25)
+    site.save(PLANNED + 5 * HOUR)
+    site.save()
+    assert site.finish() == 1
+
+
 def test_handler_may_put_the_original_time_as_its_next_one(site):
     site.create("stored")
     site.meanwhile = site.save
