@@ -820,6 +820,17 @@ def test_unfinished_extra_run_in_a_backup_is_not_in_doubt(site, tmp_path):
     assert {row["state"] for row in site.rows() if row["job"] == "report"} == {"failed", "not started"}
 
 
+def test_started_scheduler_refuses_to_run_its_own_one_off_that_is_in_doubt():
+    scheduler, calls = Scheduler("memory://"), []
+    scheduler.add(lambda: calls.append("launch"), At(START + HOUR), name="launch")
+    with Simulation(scheduler, at=START) as simulation:
+        scheduler.stop()
+        simulation.advance(hours=2)
+        assert run_command(["restore", "--rewound", "--yes"], "memory://", simulation.store) == 0
+        simulation.start()
+        assert (scheduler.run_now("launch"), calls) == ("paused", [])
+
+
 def test_one_off_in_code_that_waited_for_a_pause_at_the_backup_is_in_doubt(site, tmp_path):
     launch = At(START + 6 * HOUR).describe()
     site.records.register("launch", launch)
