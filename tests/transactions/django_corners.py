@@ -273,6 +273,15 @@ def test_run_is_cancelled_beside_a_pause_on_the_shared_file(sharing, actions):
         assert sharing.store.runs(name)[0].error.startswith("cancelled by")
 
 
+@pytest.mark.parametrize("sharing", ["DEFERRED"], indirect=True)
+def test_transaction_that_has_not_written_can_start_and_cancel_a_recurring_job(sharing):
+    sharing.handler("slow")(lambda ctx: ctx.sleep(60))
+    sharing.put_job("digest", "slow", Cron(hour=9, start=NEXT_WEEK.when))
+    with sharing, transaction.atomic():
+        assert sharing.run_now("digest") == "won"
+        assert len(sharing.cancel("digest")) == 1
+
+
 def test_rollback_on_the_shared_file_keeps_the_order_of_a_pause_and_a_resume(sharing):
     with atomic(commits=False):
         sharing.pause("old")

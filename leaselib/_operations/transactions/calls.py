@@ -7,6 +7,7 @@ from typing import Any, TypeGuard
 from leaselib._jobs.config.stored_job import PutArguments
 from leaselib._jobs.missing.kinds import is_one_off
 from leaselib._leases.records import JobState
+from leaselib._leases.requests import GetJobStates
 from leaselib._leases.views import Run
 from leaselib._operations.cancel_and_purge import CancelAndPurge, named_runs, parse_slot_ms
 from leaselib._operations.settling import Settler
@@ -15,7 +16,7 @@ from leaselib._operations.stored_jobs.deleting import Deletion
 from leaselib._operations.stored_jobs.editing import Put, StoredJobs, check_deletable
 from leaselib._operations.stored_jobs.enqueuing import NewOneOff
 from leaselib._operations.stored_jobs.put_planning import plan_delete
-from leaselib._operations.transactions import journal, pausing, writing
+from leaselib._operations.transactions import hosts, journal, pausing, writing
 from leaselib._operations.transactions.changes import Deferred, Prepare
 from leaselib._operations.transactions.deferring import Deferrer
 from leaselib._operations.transactions.rollbacks import JobSnapshot
@@ -114,7 +115,7 @@ class JobChanges:
 
     def cancel(self, action_on: Callable[[BoundStore], CancelAndPurge], name: str, slot: Any) -> list[Run] | None:
         """Cancel a stored one-off at the commit, and return its runs. Return None if the call does not wait."""
-        if not self._may_be_stored(name) or not self._route.waits_for(name):
+        if not self._may_wait(name, is_one_off):
             return None
         state, now_ms = self._deferrer.read(name)
         if isinstance(state, StoreError):
@@ -136,7 +137,7 @@ class JobChanges:
 
     def defer(self, name: str, prepare: Prepare, only_if: Callable[[JobState], bool] = lambda _state: True) -> bool:
         """Have the commit edit a stored job. Return False if the call does not wait, as for a job in code."""
-        if not self._may_be_stored(name) or not self._route.waits_for(name):
+        if not self._may_wait(name, only_if):
             return False
         state, _ = self._deferrer.read(name)
         if isinstance(state, StoreError):
@@ -158,6 +159,20 @@ class JobChanges:
             return False
         self._deferrer.defer([Deferred(name, prepare_for_stored_job)])
         return True
+
+    def _may_wait(self, name: str, only_if: Callable[[JobState], bool]) -> bool:
+        """Return False for a call that acts at once, if that is clear without a read in the caller's transaction.
+
+        On a shared SQLite file, that read takes the write lock, for which such a call would then wait in vain.
+        """
+        transaction = self._route.waits_for(name) if self._may_be_stored(name) else None
+        if transaction is None:
+            return False
+        has_unseen_changes = self._route.is_in_test_case or journal.has_waiting_changes(self.client, name)
+        if has_unseen_changes or not hosts.shares_sqlite_file(self._store, transaction):
+            return True
+        (state,) = self._store.send_request(GetJobStates((name,), counted=1))
+        return isinstance(state, StoreError) or (state.facts.is_stored and only_if(state))
 
     def run_after_changes(self, name: str, run_now: Callable[[], str]) -> bool:
         """If a job's changes wait, ask for an extra run once they are stored. Return whether they wait."""
