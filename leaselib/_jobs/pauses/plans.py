@@ -55,7 +55,11 @@ def plan_following_hold(facts: JobFacts, hold: Pause, now_ms: int) -> Change | N
     if hold.is_active(now_ms):
         is_paused_or_resumed_since = pause is not None and pause.since_ms >= hold.since_ms
         was_only_restored = pause is not None and pause.actor == RESTORE_ACTOR
-        return None if is_paused_or_resumed_since and not was_only_restored else plan_bulk_pause(facts, hold)
+        change = None if is_paused_or_resumed_since and not was_only_restored else plan_bulk_pause(facts, hold)
+        if change is not None and facts.due_ms is not None and facts.due_ms < hold.since_ms:
+            # Save the due time, as the pause itself would. A refused claim moves it past the slot that is waiting.
+            change.changes["delayed_from"] = [hold.since_ms, facts.due_ms]
+        return change
     # No resume looks for a hidden job. A listed job may have been imported with a pause that is not this store's.
     if pause is not None and (pause.since_ms == hold.since_ms or (facts.is_unlisted and hold.covers(pause.since_ms))):
         return plan_bulk_resume(facts, now_ms)
