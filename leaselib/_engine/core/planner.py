@@ -134,6 +134,7 @@ class Plan(NamedTuple):
         replaces_run: Whether `start` takes the place of a dead run, and so is as urgent as a takeover.
         recheck_ms: When to plan again, if older instances may still start a slot, or a slot awaits a run's outcome
             or the end of a pause.
+        awaits_resume: Whether it is the end of a pause.
     """
 
     start: Start | None
@@ -141,6 +142,7 @@ class Plan(NamedTuple):
     takeovers: tuple[RunRecord, ...] = ()
     replaces_run: bool = False
     recheck_ms: int | None = None
+    awaits_resume: bool = False
 
 
 def plan(schedule: Schedule, options: JobOptions, account: Account, situation: Situation) -> Plan:
@@ -190,7 +192,7 @@ class _Planner:
         if self._account.unsettled_ms is None:
             return Plan(None)
         times_ms = (pause.until_ms, next_slot_ms(self._schedule, self._store_ms), rules.MAX_TIME_MS)
-        return Plan(None, recheck_ms=min(time_ms for time_ms in times_ms if time_ms is not None))
+        return Plan(None, recheck_ms=min(time_ms for time_ms in times_ms if time_ms is not None), awaits_resume=True)
 
     def _plan_from(self, unsettled_ms: int | None) -> Plan:
         """Plan the slots from the first unsettled one that no pause has skipped."""

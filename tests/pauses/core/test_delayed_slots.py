@@ -400,6 +400,17 @@ def test_slot_of_a_pause_of_all_jobs_can_be_rerun_once_its_job_is_resumed(site, 
     assert (site.calls, site.lost()) == ([1, 2], [])
 
 
+@built_in
+def test_slot_from_before_a_pause_of_all_jobs_can_be_rerun_during_it(site, kind):
+    site.add(kind)
+    site.at(1, 30)
+    site.scheduler.pause()
+    site.at(2, 30)
+    site.simulation.store.rerun("job", START + HOUR)
+    site.simulation.advance(seconds=1)
+    assert site.calls == [1, 1]
+
+
 def test_rerun_of_a_finished_job_stays_paused_in_another_store(tmp_path):
     old, new = (Scheduler(f"sqlite:///{tmp_path}/{name}.db") for name in ("old", "new"))
     old.put_job("job", "mail", At(START))

@@ -173,9 +173,10 @@ class RequestedClaim(ManualClaim):
         if self.expire(store_ms, now_ms):
             return False
         # Until the planner has chosen the job's next slot, that slot may be due although it has no claim. Meanwhile,
-        # postpone a rerun, or a request for which no caller waits (`is_queued`).
+        # postpone a rerun, or a request for which no caller waits (`is_queued`). During a pause, no slot can go first.
         can_wait = self.run_request.is_queued or self.run_request.rerun_of_ms is not None
-        if can_wait and (self.job.awaits_plan or self.job.planning.awaits_recheck):
+        planning = self.job.planning
+        if can_wait and (self.job.awaits_plan or (planning.awaits_recheck and not planning.awaits_resume)):
             self.resolve("busy", now_ms)
             return False
         return ManualClaim.admit(self, store_ms, now_ms)

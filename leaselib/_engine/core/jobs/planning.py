@@ -238,6 +238,7 @@ class Planning:
         self._set_next_claim(job, plan, account.unfinished, store_ms, now_ms)
         # If the planner has postponed its decision, the job still needs a plan, but only at `recheck_ms`.
         job.planning.is_needed = job.planning.awaits_recheck = plan.recheck_ms is not None
+        job.planning.awaits_resume = plan.awaits_resume
         if plan.recheck_ms is not None:
             core.reload_timers.push(job.name, now_ms + plan.recheck_ms - store_ms)
         core.unload_if_idle(job, now_ms)

@@ -44,6 +44,8 @@ class PlanningState:
     """Whether the job needs a plan, which `jobs.planning` makes once the job's stored state has been loaded."""
     awaits_recheck: bool = False
     """Whether the planner has postponed the due slot, as for another instance, an outcome or a resume."""
+    awaits_resume: bool = False
+    """Whether that recheck is for the end of a pause, before which no slot starts."""
     retry_delay_ms: int | None = None
     """The current backoff, while the job's schedule raises exceptions."""
     unsettled_from_ms: int | None = None
