@@ -1,5 +1,6 @@
 """The finding of `check` on whether jobs commit together with the application's rows."""
 
+from leaselib._jobs.wording.remedies import MOVING_ADVICE
 from leaselib._operations.storage import BoundStore
 from leaselib._system.hosts import flask_sessions
 from leaselib._system.hosts.commit_callbacks import Database
@@ -23,7 +24,8 @@ def check_transactions(store: BoundStore, *, is_application_store: bool) -> Find
         return Finding(OK, _WHAT, "without Flask-SQLAlchemy, jobs commit with your rows only if you pass connection=")
     if store.is_in_database(database):
         return Finding(OK, _WHAT, "jobs commit with the application's rows")
-    return Finding(WARNING, _WHAT, f"{_SEPARATE}; to commit them together, {_preparation(database)}{remedy}")
+    found = f"{_SEPARATE}; to commit them together, {_preparation(database)}{remedy}"
+    return Finding(WARNING, _WHAT, found, MOVING_ADVICE)
 
 
 def _preparation(database: Database) -> str:

@@ -78,8 +78,10 @@ with open_site() as site:
 @pytest.mark.parametrize("setup", release_except(SETUPS, "django-separate", "flask-file"))
 def test_check_says_whether_jobs_commit_with_the_rows(project, setup):
     project.write("check.py", CHECK)
-    (line,) = [line for line in project.run("check.py").splitlines() if re.match(r"\w+ +transactions ", line)]
+    lines = project.run("check.py").splitlines()
+    (line,) = [line for line in lines if re.match(r"\w+ +transactions ", line)]
     if setup.endswith(("separate", "redis")):
         assert re.match(r"warning .* a crash can lose one; .* set LEASELIB", line)
+        assert "Switching stores" in lines[lines.index(line) + 1]
     else:
         assert re.match(r"ok .* jobs commit with the application's rows", line)
