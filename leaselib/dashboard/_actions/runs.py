@@ -39,8 +39,10 @@ def rerun(store: Store, form: Submission) -> Run | str:
         return str(refusal)
     except StoreError as error:
         if not error.transient and store.get(form.job, slot) is None:
-            message = "That time is not a past slot of this job, or its run has been deleted. Nothing was changed."
-            raise ActionRejectedError(message) from error
+            raise ActionRejectedError(
+                "That time is not a past slot of this job, its run has been deleted, or the slot is still due, as "
+                "during a pause of all jobs. Nothing was changed."
+            ) from error
         raise
 
 

@@ -10,6 +10,7 @@ from leaselib.dashboard._views.components import (
     definition_list,
     heading,
     table,
+    with_code,
     with_units,
 )
 from leaselib.dashboard._views.layout import Page
@@ -32,5 +33,5 @@ def store_page(store_label: str, report: StoreReport) -> Page:
 
 def _row(finding: Finding) -> Row:
     state = graphics.badge(FINDING_LABELS[finding.level])
-    advice = element("small", finding.advice) if finding.advice else None
-    return Row(key=finding.what, cells=[finding.what, state, join(finding.found, advice)])
+    advice = element("small", with_code(finding.advice)) if finding.advice else None
+    return Row(key=finding.what, cells=[finding.what, state, join(with_code(finding.found), advice)])

@@ -57,6 +57,13 @@ def test_buttons_begin_and_end_a_pause_that_every_page_shows(site):
     assert "All is well" in site.open("/").text
 
 
+def test_search_for_a_slot_of_the_pause_names_that_pause(site):
+    site.store.pause()
+    site.advance(hours=1)
+    page = site.open("/slot?job=bill&time=02:00")
+    assert (page.status, "still due, as during a pause of all jobs" in page.text) == (400, True)
+
+
 @pytest.mark.parametrize("hours", ["", "8"])
 def test_pause_that_is_cut_off_says_so_and_is_finished_with_its_end_and_reason(site, hours):
     interrupt(site, "pause_all", hours=hours, why="New database")
