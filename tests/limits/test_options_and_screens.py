@@ -163,6 +163,19 @@ def test_rerun_stays_queued_until_the_rate_allows_it():
             site.scheduler.store.rerun(job, site.scheduler.view(job).last.slot, wait=0.2)
 
 
+def test_refusals_of_a_job_that_waits_for_the_rate_name_the_limit():
+    site = Site("1/5min")
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        (failed,) = site.enqueue(fails=True)
+        simulation.advance(seconds=5)
+        (waiting,) = site.enqueue()
+        with pytest.raises(RunRefusedError, match="limit of its handler"):
+            site.scheduler.store.run_now(waiting, wait=0.2)
+        for message in (r"is queued.* limit", r"is already queued.* limit"):
+            with pytest.raises(RunRefusedError, match=message):
+                site.scheduler.store.rerun(failed, wait=0.2)
+
+
 def test_two_schedulers_share_the_limits_and_screens_show_them(store, capsys, tmp_path):
     lock, may_end, running, peaks = threading.Lock(), threading.Event(), set(), []
 
