@@ -13,6 +13,7 @@ from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
 from leaselib._engine.runtime.rewinds import Rewinds
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.records import Pong
 from leaselib._leases.requests import ListEntries, UpdateJobMetadata
 from leaselib._operations.repair.queueing import plan_queue
 from leaselib._operations.rewinds import RewindHold
@@ -145,6 +146,16 @@ def test_hold_is_repeated_only_after_an_outage_of_a_running_instance(store, is_t
     with mock.patch.object(store, "ping", side_effect=responses):
         Rewinds(store, group, instance, emit=emit, is_stopping=lambda: is_stopping).start(LONG_LOSS)
     assert (advice in emit.call_args.kwargs["error"], instance.open_rewinds) == (True, 0)
+
+
+@pytest.mark.parametrize(("created_hour", "is_held"), [(0, True), (3.25, False)], ids=["restored", "emptied"])
+def test_backup_that_replaces_an_emptied_store_is_held_despite_its_other_epoch(store, created_hour, is_held):
+    group = SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run())
+    rewinds = Rewinds(store, group, SimpleNamespace(open_rewinds=1), emit=mock.Mock(), is_stopping=lambda: True)
+    pong = Pong(store.now(), f"{to_ms(START + created_hour * HOUR)}-0a")
+    with mock.patch.object(store, "ping", return_value=pong):
+        rewinds.start(LONG_LOSS._replace(epoch=f"{to_ms(START + 2 * HOUR)}-0b"))
+    assert (stored_runs.state_of(store, "due").facts.held_due_ms is not None) == is_held
 
 
 def test_rewind_is_reported_while_a_stored_job_runs_and_another_waits_for_its_takeover():

@@ -7,6 +7,7 @@ from leaselib._engine.core import InstanceState
 from leaselib._engine.runtime.thread_group import ThreadGroup
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._jobs.wording import remedies
+from leaselib._leases.records import epoch_ms
 from leaselib._operations.rewinds import RewindHold
 from leaselib._util import clock
 from leaselib._util.patience import Patience
@@ -61,7 +62,7 @@ class Rewinds:
         while True:
             try:
                 with self._store.temporary_connections(), Patience():
-                    if rewind.epoch not in (None, self._store.ping().epoch):
+                    if _was_emptied(rewind, self._store.ping().epoch):
                         return False
                     hold.apply()
                 break
@@ -76,3 +77,11 @@ class Rewinds:
 
     def _report(self, text: str) -> None:
         self._emit("store_error", reason="reset", error=text)
+
+
+def _was_emptied(rewind: Rewind, epoch: str) -> bool:
+    """Return whether the store's data has begun anew since the store was last intact.
+
+    Another epoch alone does not show that. If a backup replaces a store that was emptied, its older epoch comes back.
+    """
+    return rewind.epoch not in (None, epoch) and (not epoch or epoch_ms(epoch) >= rewind.intact_ms)
