@@ -20,6 +20,7 @@ from leaselib._operations.rewinds import RewindHold
 from leaselib._operations.storage import read_handler_pauses
 from leaselib._operations.updates import update_job
 from leaselib._util.clock import from_ms, to_ms
+from leaselib._util.suggestions import Invocation
 from leaselib.cli import run_command
 from tests.support.harness import Work, World, spec
 from tests.support.records import stored_runs
@@ -146,6 +147,13 @@ def test_hold_is_repeated_only_after_an_outage_of_a_running_instance(store, is_t
     with mock.patch.object(store, "ping", side_effect=responses):
         Rewinds(store, group, instance, emit=emit, is_stopping=lambda: is_stopping).start(LONG_LOSS)
     assert (advice in emit.call_args.kwargs["error"], instance.open_rewinds) == (True, 0)
+
+
+def test_report_of_a_rewind_suggests_the_command_of_the_application(store):
+    store._client.invocation = Invocation(("flask", "leaselib"), needs_url=False)
+    group, emit = SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run()), mock.Mock()
+    Rewinds(store, group, SimpleNamespace(open_rewinds=1), emit=emit, is_stopping=lambda: True).start(LONG_LOSS)
+    assert "`flask leaselib review`" in emit.call_args.kwargs["error"]
 
 
 @pytest.mark.parametrize(("created_hour", "is_held"), [(0, True), (3.25, False)], ids=["restored", "emptied"])

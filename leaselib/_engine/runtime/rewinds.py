@@ -11,6 +11,7 @@ from leaselib._leases.records import epoch_ms
 from leaselib._operations.rewinds import RewindHold
 from leaselib._util import clock
 from leaselib._util.patience import Patience
+from leaselib._util.suggestions import invoked_as
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
@@ -43,7 +44,7 @@ class Rewinds:
             self._group.spawn("rewind", partial(self._run, rewind))
         except RuntimeError as error:
             self._instance.open_rewinds -= 1
-            self._report(remedies.describe_rewind(rewind, 0, str(error)))
+            self._report(rewind, 0, str(error))
 
     def _run(self, rewind: Rewind) -> None:
         try:
@@ -72,10 +73,12 @@ class Rewinds:
                     break
             clock.sleep(RETRY_S)
         with self._group.lock:
-            self._report(remedies.describe_rewind(rewind, len(hold.jobs), problem))
+            self._report(rewind, len(hold.jobs), problem)
         return not self._is_stopping()
 
-    def _report(self, text: str) -> None:
+    def _report(self, rewind: Rewind, held_count: int, problem: str | None) -> None:
+        with invoked_as(self._store._client.invocation):
+            text = remedies.describe_rewind(rewind, held_count, problem)
         self._emit("store_error", reason="reset", error=text)
 
 
