@@ -6,6 +6,7 @@ import threading
 import time
 from collections import Counter
 from contextlib import ExitStack, closing, contextmanager
+from copy import deepcopy
 from datetime import timedelta
 
 import pytest
@@ -14,8 +15,9 @@ from leaselib import At, Every, Scheduler
 from leaselib._engine.core import rewind_watch
 from leaselib._jobs.fleet.marks import KEPT_MARKS, Mark, lost_marks
 from leaselib._leases.requests import Ping
+from leaselib._util.clock import from_ms
 from leaselib.cli import main
-from tests.support.harness import World, spec
+from tests.support.harness import Work, World, spec
 from tests.support.servers.postgres_servers import postgres_server
 from tests.support.servers.proxy import Proxy
 from tests.support.servers.redis_servers import RedisServer, replica_of
@@ -206,6 +208,47 @@ def test_watching_costs_no_round_trip_and_a_late_write_is_no_rewind(is_late):
         batch_counts.append(world.batch_count)
     assert (bool(delayed), rewinds) == (True, [])
     assert is_late or batch_counts[0] == batch_counts[1]
+
+
+def watching_instance(world, rewinds, **options):
+    """Return an instance that notices rewinds. Nothing holds their work, so they stay open."""
+    instance = world.instance(**options)
+    instance.coordinator.instance.on_rewind = rewinds.append
+    instance.add_handler(jitter=2)
+    return instance
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_claim_that_a_failover_has_cut_off_is_not_resent_before_the_hold(seed):
+    world, rewinds = World(seed), []
+    world.work = lambda *_: Work(10)
+    instances = [watching_instance(world, rewinds, name=name, share=share) for name, share in (("a", 0.1), ("b", 0.6))]
+    for number in range(80):
+        world.store.put_job(f"mail:{number}", "send", At(from_ms(world.store_ms + 5_000 + number * 500)))
+    world.advance(10_000)
+    standby = deepcopy(world.store._data)
+    world.advance(20_000 + seed * 100)
+    world.cut()
+    world.advance(1_000)
+    world.store._data = standby
+    world.restore()
+    world.advance(10_000)
+    starts = Counter(event.job for instance in instances for event in instance.events("start"))
+    assert (len(rewinds), set(starts.values())) == (2, {1})
+
+
+def test_backup_that_comes_back_twice_is_a_long_loss_both_times():
+    world, rewinds = World(), []
+    instance = watching_instance(world, rewinds)
+    instance.add(spec(every=1))
+    world.advance(5_000)
+    backup = deepcopy(world.store._data)
+    for duration_ms in (30_000, 5_000):
+        world.advance(duration_ms)
+        world.store._data = deepcopy(backup)
+        world.advance(1_500)
+        instance.coordinator.instance.open_rewinds = 0
+    assert [rewind.is_brief for rewind in rewinds] == [False, False]
 
 
 OTHERS = {f"other-{number}": Mark(1, 500_000) for number in range(KEPT_MARKS)}

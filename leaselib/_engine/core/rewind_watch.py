@@ -31,6 +31,7 @@ class RewindWatch:
         self._seen: dict[str, Mark] = {}
         self._intact_ms = 0
         self._epoch: str | None = None
+        self._long_loss_ms = 0  # When this instance last noticed a long loss.
         # Both begin about `BRIEF_LOSS_MS` before `_intact_ms`. Each item begins with a time on the store's clock.
         self._history: deque[tuple[int, Marks]] = deque()
         self._successes: deque[tuple[int, str, int]] = deque()
@@ -92,6 +93,10 @@ class RewindWatch:
         core = self._core
         _, oldest = self._history[0] if self._history else (0, {})
         is_brief = all(mark.at_ms > self._intact_ms - BRIEF_LOSS_MS for mark in lost_marks(oldest, found))
+        # Just after a long loss, the history is too short to show that the same backup has come back again.
+        is_brief = is_brief and self._intact_ms > self._long_loss_ms + 2 * BRIEF_LOSS_MS
+        if not is_brief:
+            self._long_loss_ms = core.store_ms(now_ms)
         successes = frozenset((job, slot_ms) for _, job, slot_ms in self._successes)
         core.instance.open_rewinds += 1
         for job in core.stored_jobs.values():

@@ -94,6 +94,7 @@ class ClaimSender:
             try:
                 if (
                     not claim.withdrawn
+                    and (claim.token is None or self._may_resend(claim, now_ms))
                     and claim.admit(store_ms, now_ms)
                     and (claim.urgency != Urgency.TAKEOVER or self._fits_limits(claim, now_ms))
                 ):
@@ -110,6 +111,13 @@ class ClaimSender:
             if claim not in core.lane.granted:
                 claim.release_worker()
         return count
+
+    def _may_resend(self, claim: Claim, now_ms: int) -> bool:
+        """Postpone a resend until the work of a rewind is held. The store may have forgotten another instance's run."""
+        core = self._core
+        if core.instance.open_rewinds:
+            core.claim_at(claim, now_ms + core.timing.request_retry_ms)
+        return not core.instance.open_rewinds
 
     def _fits_limits(self, claim: Claim, now_ms: int) -> bool:
         """Postpone a claim for a dead run while its handler's limits forbid it. The dispatcher checks other claims."""
