@@ -90,6 +90,15 @@ class Site:
         wanted = len(self.ticks) + count
         until(lambda: len(self.ticks) >= wanted, "the job in code", within_s=60)
 
+    def wait_until_no_claim_is_under_way(self):
+        """Wait until each instance has passed the last slot. A claim that only reaches the restored store wins."""
+
+        def has_passed(scheduler):
+            claim = scheduler._internals.launcher.runtime._instance.find_job("tick").next_claim
+            return claim is not None and claim.slot_ms > time.time() * 1000 + 500
+
+        until(lambda: all(map(has_passed, self.schedulers)), "the time between two slots", within_s=60)
+
     def send_new_mail(self):
         self.scheduler.enqueue("mail", kwargs={"user": "new"})
         until(lambda: "new" in self.sent, "a new mail", within_s=60)
@@ -129,6 +138,7 @@ def test_one_offs_wait_for_a_review_and_other_jobs_go_on(incident, is_brief, tmp
         site.may_finish.set()
         until(lambda: len(site.sent) == 21, "the mails", within_s=60)
         site.tick(3)
+        site.wait_until_no_claim_is_under_way()
         rewind()
         until(lambda: LOST_DATA in site.alerts, "the alert", within_s=60)
         site.send_new_mail()
