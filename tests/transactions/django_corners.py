@@ -18,6 +18,7 @@ from django.db import connection, connections, transaction
 from django.test import TestCase
 
 from leaselib import At, Cron, Scheduler
+from leaselib._operations.transactions import journal
 from leaselib._system.hosts import internals
 from leaselib.testing import FakeContext, Simulation
 
@@ -458,3 +459,20 @@ def test_rollback_does_not_call_a_job_withdrawn_whose_callback_a_test_has_run(sc
     with atomic(commits=False), TestCase.captureOnCommitCallbacks(execute=was_called):
         scheduler.enqueue("mail")
     assert ("has withdrawn" in caplog.text) == (not was_called)
+
+
+# Many calls
+
+
+def test_enqueue_after_a_rolled_back_savepoint_does_not_reread_the_earlier_calls(scheduler):
+    row_count = 100
+    spy = mock.patch.object(journal._Journal, "add", autospec=True, side_effect=journal._Journal.add)
+    with spy as read, transaction.atomic():
+        for row in range(row_count):
+            with atomic(commits=row % 2 == 0):
+                scheduler.enqueue("mail")
+                scheduler.enqueue("mail")
+        assert read.call_count <= row_count
+        waiting = {job.name for job in scheduler.find_jobs()}
+    assert len(waiting) == row_count
+    assert {job.name for job in scheduler.find_jobs()} == waiting

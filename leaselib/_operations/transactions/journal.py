@@ -180,14 +180,15 @@ class _ThreadState(threading.local):
 _thread = _ThreadState()
 
 
-def _journal_of(transaction: Transaction) -> _Journal:
+def _journal_of(transaction: Transaction, *, stops_at_a_call: bool = False) -> _Journal:
+    """Read the entries that are new, or with `stops_at_a_call`, only as many as it takes to find a waiting call."""
     entries = transaction.entries
     journal = _thread.journals.get(transaction.name)
     if journal is None or journal.entries is not entries:
         journal = _thread.journals[transaction.name] = _Journal(entries)
-    for _, callback, *_ in journal.entries[journal.read_count :]:
-        journal.add(callback)
-    journal.read_count = len(journal.entries)
+    while journal.read_count < len(entries) and not (stops_at_a_call and journal.has_calls):
+        journal.add(entries[journal.read_count][1])
+        journal.read_count += 1
     return journal
 
 
@@ -330,8 +331,11 @@ def _prepare_test_case(transaction: Transaction) -> bool:
 
 
 def has_calls(transaction: Transaction) -> bool:
-    """Return whether any change waits for the transaction's commit."""
-    return _journal_of(transaction).has_calls
+    """Return whether any change waits for the transaction's commit.
+
+    Each `enqueue()` asks this, and the rollback of any savepoint starts a new journal, so it must not read all entries.
+    """
+    return _journal_of(transaction, stops_at_a_call=True).has_calls
 
 
 def add_checkpoint(transaction: Transaction, save: Callable[[], None]) -> None:
