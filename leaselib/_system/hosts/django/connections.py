@@ -65,8 +65,10 @@ def close_stale_django_connections() -> None:
 
 
 def existing_connections(connections: Any) -> list[Any]:
-    """Return the connection objects that this thread has used."""
-    return list(connections.all(initialized_only=True))
+    """Return the connection objects that this thread has used, or all of them if Django cannot tell."""
+    with best_effort("Django", "skip the databases that a job has not used"):
+        return list(connections.all(initialized_only=True))
+    return [connections[alias] for alias in connections]
 
 
 def _reset(connection: Any, connections: Any) -> None:
