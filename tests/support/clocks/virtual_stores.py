@@ -4,6 +4,7 @@ Import leaselib only after `virtual_threads.install()`.
 """
 
 import time
+from contextvars import Context
 from pathlib import Path
 
 from tests.support.clocks.frozen_clock import freeze_clock
@@ -69,4 +70,5 @@ class _Connection:
         execute = getattr(self._connection, "execute", None) or self._connection.trip
         with KERNEL.without_delays():
             self._shared.set_server_clock()
-            return execute(requests, REAL_TIMEOUT_S) if requests else []
+            # The caller's context has its batch's total limit, which the simulated network may already have used up.
+            return Context().run(execute, requests, REAL_TIMEOUT_S) if requests else []
