@@ -36,7 +36,7 @@ def reads(state: JobState, searched_runs: int) -> list[Request[Any]]:
     """
     run_slots = {run_ms for run_ms, _ in successes.ended_reruns(state)}
     run_slots.update(state.facts.failure_slots)
-    has_manual_run = LAST_REQUEST_KEY in state.metadata
+    has_manual_run = LAST_REQUEST_KEY in state.metadata or bool(state.facts.run_requests)  # An import omits that key.
     if state.newest is not None:
         run_slots.discard(state.newest.slot_ms)  # The state has that run already.
         has_manual_run |= state.newest.is_extra  # A caller that claims the run itself stores no run request.

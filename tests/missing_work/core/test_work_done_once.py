@@ -179,6 +179,19 @@ def test_failed_repetition_does_not_reopen_a_completed_one_off(ending, complete)
     job.assert_nothing_needs_a_rerun()
 
 
+@both_kinds
+def test_repetition_that_fails_in_the_next_store_does_not_reopen_its_slot(kind):
+    job = Incident(kind, 0)
+    job.duration_ms = 600_000
+    job.rerun(0)
+    job.instance.kill()
+    job.world.advance(31_000)
+    job.duration_ms, job.broken = 10, {0}
+    job.switch_stores()
+    assert job.store.runs("job")[0].status == "failed"
+    job.assert_nothing_needs_a_rerun()
+
+
 @pytest.mark.parametrize("offset_ms", [0, -3_600_000])
 def test_one_off_that_is_put_again_after_its_success_is_new_work(offset_ms):
     job = one_off("failed")
