@@ -256,7 +256,13 @@ ON_POSTGRESQL = {
     "DELETE FROM orders WHERE id = 404": False,
     "WITH one AS (SELECT 'update it') SELECT * FROM one": False,
     "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404": False,
+    "SAVEPOINT own | SELECT new_order() | ROLLBACK TO own | DELETE FROM orders WHERE id = 404": False,
+    "INSERT INTO orders VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 1 WHERE false": False,
     "DELETE FROM orders WHERE id = 404 | CALL place_order()": True,
+    "DELETE FROM orders WHERE id = 404 | SELECT new_order()": True,
+    "SELECT new_order() | DELETE FROM orders WHERE id = 404": True,
+    "DELETE FROM orders WHERE id = 404 | TRUNCATE orders": True,
+    "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404 | CALL place_order()": True,
     "SAVEPOINT own; SELECT new_order(); ROLLBACK TO own": False,
 }
 
@@ -266,7 +272,7 @@ ON_POSTGRESQL = {
 def test_postgresql_is_asked_whether_the_session_has_written(subtests):
     with postgres_server() as server:
         server.sql(
-            "CREATE TABLE orders AS SELECT 1 AS id; CREATE SEQUENCE numbers",
+            "CREATE TABLE orders AS SELECT 1 AS id; CREATE UNIQUE INDEX ON orders (id); CREATE SEQUENCE numbers",
             "CREATE PROCEDURE place_order() LANGUAGE sql AS 'INSERT INTO orders VALUES (2)'",
             "CREATE FUNCTION new_order() RETURNS int LANGUAGE sql AS 'INSERT INTO orders VALUES (2) RETURNING id'",
         )

@@ -28,6 +28,8 @@ _HAS_WRITE_LOCK = """
         WHERE l.pid = pg_catalog.pg_backend_pid() AND c.relkind IN ('r', 'p', 'f')
             AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock'))
 """
+# Together, two statements can bring both about without a write: an UPDATE of no row takes the lock, and these the ID.
+_TAKES_ID = re.compile(r"FOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)|ROLLBACK\s+TO|ON\s+CONFLICT|nextval", re.IGNORECASE)
 
 
 def _known_driver(dialect: Any) -> str:
@@ -54,6 +56,7 @@ class Writes:
         self._has_tried_to_write = False
         # PostgreSQL's locks prove a write only if nothing else explains them, such as a test's enclosing transaction.
         self._may_ask = self._is_postgresql() and self._status() != _IN_TRANSACTION
+        self._has_lock_without_write = self._may_have_id_without_write = False
         self._answer: bool | None = None  # It holds until the next statement.
         self._discarded = self._count()  # What `_count` has from earlier transactions and rolled-back savepoints.
 
@@ -68,8 +71,10 @@ class Writes:
         self._answer = None
         if self._is_postgresql():
             is_write = (cursor.statusmessage or "").startswith(_WRITING_COMMANDS)
-            if is_write and cursor.rowcount == 0:
-                self._may_ask = False  # It has taken the lock of a write, without making one.
+            self._has_lock_without_write |= is_write and cursor.rowcount == 0
+            self._may_have_id_without_write |= _TAKES_ID.search(str(statement)) is not None
+            if self._has_lock_without_write and self._may_have_id_without_write:
+                self._may_ask = False
             is_write |= cursor.statusmessage == "CALL" and not self._may_ask
         else:
             is_write = _WRITING_STATEMENT.match(str(statement)) is not None
