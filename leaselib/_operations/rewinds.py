@@ -22,6 +22,7 @@ from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import Doubt, SavedCheckpoint
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.requests import Cancel, FindJobs, Release, Request
+from leaselib._leases.rules import MIN_TIME_MS
 from leaselib._leases.rules.jobs import with_changes
 from leaselib._operations.reviews import read_review
 from leaselib._operations.selection import due_jobs, names_in
@@ -115,14 +116,17 @@ class RewindHold:
     def _runs_to_end(self, state: JobState) -> list[RunRecord]:
         """Return the runs that look unfinished, but whose work a takeover could repeat.
 
-        These are the runs that this instance has recently completed, and after a long loss, all runs of stored
-        one-offs. Any other run is left alone, because another instance may still be running it.
+        These are the runs that this instance has completed. After a long loss, they are also all runs of stored
+        one-offs, and those that one of its successes has followed. Any other run is left alone, because another
+        instance may still be running it.
         """
         rewind = self._rewind
         runs = [run for run in state.unfinished if run.token not in rewind.own_tokens]
-        if runs and not rewind.is_brief and state.facts.is_stored and is_one_off(state):
+        if rewind.is_brief or not runs:
+            return [run for run in runs if (state.job, run.slot_ms) in rewind.successes]
+        if state.facts.is_stored and is_one_off(state):
             return [run for run in runs if run.started_ms <= rewind.intact_ms]
-        return [run for run in runs if (state.job, run.slot_ms) in rewind.successes]
+        return [run for run in runs if run.slot_ms <= self._last_success_ms.get(state.job, MIN_TIME_MS)]
 
     def _end_runs(self, states: list[JobState]) -> None:
         ending = {state.job: runs for state in states if (runs := self._runs_to_end(state))}

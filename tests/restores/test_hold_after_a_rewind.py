@@ -184,6 +184,29 @@ def test_rewind_is_reported_while_a_stored_job_runs_and_another_waits_for_its_ta
     assert [rewind.own_tokens for rewind in rewinds] == [{run.token}]
 
 
+@pytest.mark.parametrize("lost_ms", [100_000, 700_000], ids=["its last run", "an earlier run"])
+def test_long_loss_does_not_repeat_a_run_in_code_that_was_unfinished_in_the_backup(lost_ms):
+    world = World()
+    world.work = lambda instance, attempt: Work(5_000)
+    instance = world.instance(spec(every=300))
+    rewinds = []
+    instance.coordinator.instance.on_rewind = rewinds.append
+    while not instance.events("start"):
+        world.advance(1_000)
+    (run,) = stored_runs.state_of(world.store, "job").unfinished
+    dump = copy.deepcopy(world.store._data)
+    world.advance(lost_ms)
+    start_count = len(instance.events("start"))
+    world.store._data = dump
+    while not rewinds:
+        world.advance(100)
+    assert held_jobs(world.store, rewinds[0]) == {"job"}
+    instance.coordinator.instance.open_rewinds = 0
+    world.advance(60_000)
+    assert len(instance.events("start")) == start_count
+    assert run.slot_ms in [entry.first_ms for entry in stored_runs.state_of(world.store, "job").facts.doubt.slots]
+
+
 @pytest.mark.parametrize(
     ("timing", "has_mark"), [(Timing(), True), (Timing().without_control(), False)], ids=["instance", "single run"]
 )

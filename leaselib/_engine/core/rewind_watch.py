@@ -49,6 +49,8 @@ class RewindWatch:
             loads = loads or isinstance(request, GetJobStates)
             if isinstance(request, Finish) and request.status == "success":
                 self._successes.append((store_ms, request.job, request.slot_ms))
+                if (job := core.jobs.get(request.job)) is not None:
+                    job.runs.own_success_ms = request.slot_ms
         if core.stopping:
             return
         must_write = writes and now_ms >= self._write_due_ms and core.health.main.is_healthy
@@ -97,7 +99,11 @@ class RewindWatch:
         is_brief = is_brief and self._intact_ms > self._long_loss_ms + 2 * BRIEF_LOSS_MS
         if not is_brief:
             self._long_loss_ms = core.store_ms(now_ms)
-        successes = frozenset((job, slot_ms) for _, job, slot_ms in self._successes)
+        successes = {(name, slot_ms) for _, name, slot_ms in self._successes}
+        if not is_brief:
+            for job in core.jobs.values():
+                if job.runs.own_success_ms is not None:
+                    successes.add((job.name, job.runs.own_success_ms))
         core.instance.open_rewinds += 1
         for job in core.stored_jobs.values():
             if job.next_claim is None or job.next_claim.token is None:  # A claim that has been sent may have won.
@@ -106,4 +112,5 @@ class RewindWatch:
         core.mark_unregistered(core.jobs)
         core.instance.on_report_changed()
         assert core.instance.on_rewind is not None
-        core.instance.on_rewind(Rewind(self._intact_ms, is_brief, successes, frozenset(core.attempts), self._epoch))
+        rewind = Rewind(self._intact_ms, is_brief, frozenset(successes), frozenset(core.attempts), self._epoch)
+        core.instance.on_rewind(rewind)

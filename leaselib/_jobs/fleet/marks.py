@@ -32,7 +32,8 @@ class Rewind(NamedTuple):
     Attributes:
         intact_ms: The last time at which the store is known to have had all its data.
         is_brief: Whether the store has lost no mark that was older than `BRIEF_LOSS_MS` at that time.
-        successes: The job and the slot of each run that this instance has recently reported as a success.
+        successes: The job and the slot of each run that this instance has recently reported as a success. After
+            a long loss, that includes the last one of each loaded job, such as a job in code.
         own_tokens: The tokens of this instance's unfinished attempts.
         epoch: The ID of the store's data before the rewind.
     """

@@ -86,6 +86,8 @@ class SeenRuns:
 
     last_duration_ms: int | None = None
     """How long the latest finished run or attempt took. It predicts whether the next run will be short."""
+    own_success_ms: int | None = None
+    """The slot of the last success that this instance has reported. It outlasts a rewind of the store."""
     last_manual_slot_ms: int | None = None
     """The slot with which this instance's next manual run must not collide.
 
