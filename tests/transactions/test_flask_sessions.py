@@ -625,6 +625,28 @@ def test_call_does_not_wait_for_the_lock_of_its_own_session_on_a_shared_file(cal
         site.db.engine.dispose()
 
 
+@pytest.mark.parametrize("join", ["connection", "pause", "pause in the block"])
+def test_rollback_of_a_savepoint_without_statements_undoes_the_change_of_a_job_that_has_joined(join, tmp_path):
+    site = Site("plain scheduler", f"sqlite:///{tmp_path}/app.db")
+    scheduler, session = Scheduler(f"sqlite:///{tmp_path}/app.db"), site.db.session
+    with closing(scheduler.store), site.app.app_context():
+        site.db.create_all()
+        scheduler.put_job("remind", "mail", TOMORROW)
+        CHANGES["flushed"](site)
+        if join == "connection":
+            scheduler.put_job("remind", "mail", TOMORROW, paused=True, connection=session.connection())
+        elif join == "pause":
+            scheduler.pause("remind")
+        savepoint = session.begin_nested()
+        if join == "pause in the block":
+            scheduler.pause("remind")
+        scheduler.delete_job("remind")
+        savepoint.rollback()
+        session.commit()
+        assert scheduler.store.get_job("remind").paused
+        site.db.engine.dispose()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["enqueue", "put_job"])
 def test_check_on_postgresql_waits_for_no_row_and_notices_a_read_only_database(site, call):

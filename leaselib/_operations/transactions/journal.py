@@ -21,6 +21,7 @@ from leaselib._operations.storage import JOBS_PER_QUERY, BoundStore
 from leaselib._operations.transactions import hosts, writing
 from leaselib._operations.transactions.changes import Deferred
 from leaselib._operations.transactions.rollbacks import JobSnapshot, Snapshot
+from leaselib._system.hosts import flask_sessions
 from leaselib._system.hosts.commit_callbacks import Callback, Committing, Database, Observer, Transaction
 from leaselib._system.hosts.django import transactions
 from leaselib._util.logs import get_logger
@@ -394,7 +395,10 @@ def before_action(client: StoreClient, name: object, connection: Any = None) -> 
     """
     callback, change = last_change(client, name)
     if change is None:
-        return callback.connection if connection is None and isinstance(callback, Joined) else connection
+        if connection is None and isinstance(callback, Joined):
+            connection = callback.connection
+        flask_sessions.enter_savepoints(connection)
+        return connection
     if callback.commit is None:
         raise ConfigurationError(
             f"This transaction has changed job {name!r}, and that change waits for the commit. Make this call after "

@@ -17,6 +17,7 @@ from leaselib._operations.transactions.deferring import Deferrer
 from leaselib._operations.transactions.routing import Route
 from leaselib._operations.transactions.writing import Target
 from leaselib._operations.updates import Edit, update_job
+from leaselib._system.hosts import flask_sessions
 from leaselib._util.logs import get_logger
 from leaselib.errors import LeaselibError, UnknownJobError
 
@@ -97,6 +98,7 @@ def write_under_own_lock(action: PauseOrResume, store: BoundStore, wake: Callabl
                 action.write(None)
                 wake()
 
+    flask_sessions.enter_savepoints(holder)
     action.write(holder)
     # Later changes of the job join this write, unless they must stay behind changes that wait.
     names = [] if name is None or journal.has_waiting_changes(client, name) else [name]

@@ -205,6 +205,18 @@ def followed(has_store: Callable[[Database], bool] | None = None) -> SessionTran
     return None
 
 
+def enter_savepoints(connection: Any) -> None:
+    """Make sure that the rollback of an open `begin_nested()` undoes a write on one of the session's connections.
+
+    SQLAlchemy sends SAVEPOINT only when the session next asks for that connection.
+    """
+    session = None if connection is None else _current_session()
+    if session is None or (savepoint := session.get_nested_transaction()) is None:
+        return
+    if savepoint.is_active and _transaction_of(session).has_connection(connection):  # It is inactive in its rollback.
+        session.connection(bind_arguments={"bind": connection.engine})
+
+
 def databases() -> dict[str, Database]:
     """Return the databases of the current application's Flask-SQLAlchemy by their bind keys. The default has ""."""
     db = _current_extension()
