@@ -23,6 +23,7 @@ class Reminder:
     def __init__(self, day, job, time_ms):
         self.day = day
         self.job = job
+        self.time_ms = time_ms
         tokens = {one.token for one in day.entries("try", job) if one.time_ms == time_ms}
         slots = {one.slot_ms for one in day.entries("attempt", job) if one.token in tokens}
         self.all_runs = sorted(day.entries("run", job), key=lambda run: run.slot_ms)
@@ -56,9 +57,10 @@ class Reminder:
                 yield f"was tried after the {call.kind} at {call.at_ms}"
 
     def _created_anew_ms(self, call):
-        """Return when a client next deleted the job in order to put it again, which ends a cancellation."""
-        deletions = [save for save in self.saves if not hasattr(save, "time_ms") and save.at_ms > call.at_ms]
-        return deletions[0].at_ms if deletions and call.kind == "cancel" else math.inf
+        """Return when a client next ended a cancellation: it deleted the job to put it again, or gave it a new time."""
+        changes_ms = [save.at_ms for save in self.saves if getattr(save, "time_ms", None) != self.time_ms]
+        later_ms = [at_ms for at_ms in changes_ms if at_ms > call.at_ms]
+        return later_ms[0] if later_ms and call.kind == "cancel" else math.inf
 
     def shortfalls(self):
         """Describe what is missing, unless a client may have ended the tries."""
