@@ -21,7 +21,7 @@ from tests.support.waiting import until
 LISTENERS = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_worker_behind_pgbouncer_polls_and_leaves_no_listen(server, caplog):
     caplog.set_level(logging.INFO, "leaselib")
     with pgbouncer(server) as bouncer, web_process(bouncer.url()) as web:
@@ -53,7 +53,7 @@ def test_listener_leaves_the_connections_that_an_instance_needs(server, role, li
                 listener.subscribe(10)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_sender_ends_a_frozen_listener_that_holds_up_the_queue(server, admin, monkeypatch):
     monkeypatch.setattr(_hints, "MIN_REPLY_MS", 60_000)
     with web_process(server.url()) as web, closing(web.store._open_hint_listener()) as listener:
@@ -136,7 +136,7 @@ print(*(job.name for job in scheduler.find_jobs()))
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_django_task_that_is_a_last_write_gets_a_hint_unless_it_is_rolled_back(server, store):
     with closing(store._open_hint_listener()) as listener:
         listener.subscribe(10)

@@ -38,7 +38,7 @@ def test_user_without_channels_keeps_its_connection(primary, rules):
             listener.subscribe(10)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_worker_without_channels_polls_and_says_so_once(primary, caplog):
     caplog.set_level(logging.INFO, "leaselib")
     url = create_user(primary, acl=f"resetchannels {ACL_RULES}")
@@ -63,7 +63,7 @@ def test_databases_have_their_own_hints(primary):
         assert name.encode() in listener.receive(10)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_hints_reach_a_worker_from_each_node_of_a_cluster(cluster):
     with dedicated_worker(cluster.url(), **RARE_POLLS) as worker:
         for _ in range(10):
@@ -71,7 +71,7 @@ def test_hints_reach_a_worker_from_each_node_of_a_cluster(cluster):
                 worker.assert_prompt(web)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_hints_follow_a_sentinel_failover(primary):
     with replica_of(primary) as replica, sentinel(primary, down_after_ms=300) as monitor:
         knows_replica(monitor)
@@ -83,7 +83,7 @@ def test_hints_follow_a_sentinel_failover(primary):
             worker.assert_prompt(web)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_server_drops_a_frozen_listener_while_calls_succeed(primary, monkeypatch):
     monkeypatch.setattr(_hints, "MIN_REPLY_MS", 60_000)
     with web_process(primary.url()) as web, closing(web.store._open_hint_listener()) as listener:
