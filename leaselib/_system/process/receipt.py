@@ -4,7 +4,8 @@ Many hooks and settings can prevent that start. Instead of looking for each poss
 worker to confirm the start, and logs an error if none does.
 
 The master waits in a thread, which ends before each fork and starts again afterwards. Python warns about a fork beside
-any thread, and where warnings are errors, that warning would kill the master.
+any thread, and where warnings are errors, that warning would kill the master. Under uWSGI, which forks without Python's
+hooks, the thread only sleeps.
 """
 
 import mmap
@@ -15,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from leaselib._system.hosts.gevent import has_gevent_threads
+from leaselib._system.hosts.uwsgi import is_uwsgi
 from leaselib._util import clock, threads
 from leaselib._util.logs import get_logger
 
@@ -32,7 +34,8 @@ _awaited: list[StartReceipt] = []
 
 def pause_checks() -> None:
     """End this process's waiting threads before a fork."""
-    if not has_gevent_threads():  # Python does not count greenlets, and waiting for one here would run the others.
+    # Python does not count greenlets, and waiting for one here would run the others.
+    if not has_gevent_threads() and not is_uwsgi():
         for receipt in _awaited.copy():
             receipt._pause()
 
@@ -114,6 +117,9 @@ class _Timer:
         self._has_begun = threading.Event()
         self._has_ended = threading.Event()
         self._native_id: int | None = None
+        # Python lists the threads that wait for a lock, and uWSGI's fork does not clear that list. The worker would
+        # inherit an entry on a stack that its own threads reuse, and crash when it releases some other lock.
+        self._wait = clock.sleep if is_uwsgi() else self._is_cancelled.wait
         threads.spawn_unlisted(lambda: self._run(deadline_ms, function))
         if not has_gevent_threads():  # Waiting for a greenlet would run the others.
             self._has_begun.wait()  # Otherwise, the thread could take the GIL just as uWSGI forks.
@@ -133,7 +139,7 @@ class _Timer:
         try:
             # Wait once instead of polling, because each wake-up takes the GIL. uWSGI forks from C code, possibly while
             # this thread holds the GIL. The worker would then inherit the GIL in a locked state, and could hang.
-            if not self._is_cancelled.wait(clock.SYSTEM.seconds_until(deadline_ms)):
+            if not self._wait(max(0, clock.SYSTEM.seconds_until(deadline_ms))):
                 function()
         finally:
             self._has_ended.set()
