@@ -2,7 +2,6 @@
 
 import socket
 from collections import Counter
-from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
@@ -40,7 +39,7 @@ def run_backlog(store):
     calls = Counter()
     scheduler = Scheduler(store, max_workers=20, jitter=0)
     scheduler.handler("mail")(lambda ctx: calls.update([ctx.job]))
-    scheduler.put_jobs(StoredJob(f"mail:{number}", "mail", At(datetime.now(UTC))) for number in range(JOBS))
+    scheduler.put_jobs(StoredJob(f"mail:{number}", "mail", At(store.now())) for number in range(JOBS))
     with scheduler:
         until(lambda: len(calls) == JOBS, "the backlog")
     assert set(calls.values()) == {1}
