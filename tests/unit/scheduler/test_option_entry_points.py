@@ -102,6 +102,7 @@ class Trial:
     """One job, defined through an entry point with or without the option under test."""
 
     def __init__(self, define, option, is_set):
+        self.is_one_off = define is ENTRY_POINTS["at"]
         self._define = define
         self._option = option
         self._is_set = is_set
@@ -185,12 +186,17 @@ def max_late(trial, monkeypatch):
 
 def history_size(trial, monkeypatch):
     with trial.simulate(1) as simulation:
-        for _ in range(4):
-            if trial.scheduler.run_now("job") == "finished":  # Only a rerun repeats a one-off.
+        for number in range(4):
+            if number and trial.is_one_off:  # Only a rerun repeats it.
+                assert trial.scheduler.run_now("job") == "finished"
                 simulation.store.rerun("job", simulation.store.runs("job")[0].slot)
+            else:
+                assert trial.scheduler.run_now("job") == "won"
             simulation.advance(LEAD_S - 1)
-    kept = [run for run in simulation.store.runs("job") if run.reason == "manual"]  # A one-off also keeps its success.
-    return len(kept) <= 2
+    runs = simulation.store.runs("job")
+    if trial.is_one_off:  # Its own success is kept beside the reruns.
+        assert runs.pop().reason == "scheduled"
+    return len(runs) <= 2
 
 
 def max_runtime(trial, monkeypatch):
