@@ -28,7 +28,8 @@ _HAS_WRITE_LOCK = """
         WHERE l.pid = pg_catalog.pg_backend_pid() AND c.relkind IN ('r', 'p', 'f')
             AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock'))
 """
-# Together, two statements can bring both about without a write: an UPDATE of no row takes the lock, and these the ID.
+# An UPDATE of no row takes such a lock without writing. These statements can get an ID without writing. If a
+# transaction has run both kinds, its ID and its locks no longer prove a write.
 _TAKES_ID = re.compile(r"FOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)|ROLLBACK\s+TO|ON\s+CONFLICT|nextval", re.IGNORECASE)
 
 

@@ -35,6 +35,7 @@ _awaited: list[StartReceipt] = []
 def pause_checks() -> None:
     """End this process's waiting threads before a fork."""
     # Python does not count greenlets, and waiting for one here would run the others.
+    # Under uWSGI, the thread sleeps, and so cannot be ended.
     if not has_gevent_threads() and not is_uwsgi():
         for receipt in _awaited.copy():
             receipt._pause()
