@@ -39,8 +39,11 @@ def test_attempt_without_a_thread_is_given_up_and_later_runs_start(prefix, monke
             app.run(lambda: None)
             app.wait("lost")
         assert app.scheduler.store.runs("job")[0].status == "running"
-        assert app.run(lambda: None, "later") == "won"
+        # The instance soon tries to take its own run over, and that claim reserves the only thread for a round trip.
+        # A scheduled run waits for the thread, whereas run_now() would return "busy".
+        app.scheduler.add(lambda: None, At(datetime.now(UTC)), name="later", catch_up=60, jitter=0)
         until(lambda: app.names() == ["lost", "start", "success"])
+        assert app.wait("success").job == "later"
     assert "Cannot start a thread for job 'job'" in caplog.text
 
 
