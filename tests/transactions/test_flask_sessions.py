@@ -647,6 +647,37 @@ def test_rollback_of_a_savepoint_without_statements_undoes_the_change_of_a_job_t
         site.db.engine.dispose()
 
 
+STORE_WRITES = {
+    "put_job": lambda store, **joined: store.put_job("new", "mail", TOMORROW, **joined),
+    "put_jobs": lambda store, **joined: store.put_jobs([("new", "mail", TOMORROW)], **joined),
+    "delete_job": lambda store, **joined: store.delete_job("waiting", **joined),
+    "pause": lambda store, **joined: store.pause("waiting", **joined),
+    "resume": lambda store, **joined: store.resume("paused", **joined),
+    "pause of a handler": lambda store, **joined: store.pause(handler="mail", **joined),
+    "resume of a handler": lambda store, **joined: store.resume(handler="report", **joined),
+}
+
+
+@pytest.mark.parametrize("write", STORE_WRITES)
+def test_rollback_of_a_savepoint_without_statements_undoes_a_write_of_the_store_on_its_connection(write, tmp_path):
+    site = Site("plain scheduler", f"sqlite:///{tmp_path}/app.db")
+    store, session = open_store(f"sqlite:///{tmp_path}/app.db"), site.db.session
+    with closing(store), site.app.app_context():
+        site.db.create_all()
+        store.put_job("waiting", "mail", TOMORROW)
+        store.put_job("paused", "report", TOMORROW, paused=True)
+        store.pause(handler="report")
+        before = list(store.find_jobs()), store.paused_handlers()
+        CHANGES["flushed"](site)
+        connection = session.connection()
+        savepoint = session.begin_nested()
+        assert STORE_WRITES[write](store, connection=connection)
+        savepoint.rollback()
+        session.commit()
+        assert (list(store.find_jobs()), store.paused_handlers()) == before
+        site.db.engine.dispose()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["enqueue", "put_job"])
 def test_check_on_postgresql_waits_for_no_row_and_notices_a_read_only_database(site, call):
