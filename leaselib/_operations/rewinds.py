@@ -117,8 +117,8 @@ class RewindHold:
         """Return the runs that look unfinished, but whose work a takeover could repeat.
 
         These are the runs that this instance has completed. After a long loss, they are also all runs of stored
-        one-offs, and those that one of its successes has followed. Any other run is left alone, because another
-        instance may still be running it.
+        one-offs, and any run whose slot is not later than this instance's last success of that job. Any other run is
+        left alone, because another instance may still be running it.
         """
         rewind = self._rewind
         runs = [run for run in state.unfinished if run.token not in rewind.own_tokens]
