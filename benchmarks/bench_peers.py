@@ -22,7 +22,6 @@ from harness.common import (
     markdown_table,
     measure_rounds,
     median_figures,
-    medians,
     missing_packages,
     number,
     store_url,
@@ -117,11 +116,11 @@ def _by_threads(rates: Sequence[float]) -> Figures:
     return {column.key: rate for column, rate in zip(BY_THREADS, rates, strict=True)} | {"runs": max(rates)}
 
 
-def compare_one_offs(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Results:
+def measure_one_offs(servers: Mapping[str, str], peers: Sequence[str], rounds: int) -> Rounds:
     """Measure the creation and the backlog of one-off jobs."""
     pairs = _pairs(servers, peers, lambda kind, name: name in BACKLOGS and kind in BACKLOGS[name].jobs)
     measurements = {(kind, name): partial(_measure_one_offs, kind, name, servers[kind]) for kind, name in pairs}
-    return medians(measurements, rounds)
+    return measure_rounds(measurements, rounds)
 
 
 def _pairs(kinds: Iterable[str], peers: Sequence[str], supports: Callable[[str, str], bool]) -> list[tuple[str, str]]:
@@ -196,7 +195,7 @@ def main() -> None:
             rounds = measure_scheduled(servers, peers, options.rounds)
             print(scheduled_table(summarize_with_duplicates(servers, rounds)))
         if "one-offs" in options.parts:
-            print(one_off_table(compare_one_offs(servers, peers, options.rounds)))
+            print(one_off_table(summarize_rounds(measure_one_offs(servers, peers, options.rounds))))
 
 
 if __name__ == "__main__":

@@ -44,7 +44,8 @@ MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
 MEASURED_WITH = "Measured with leaselib"
-HEADLINE_HEADS = ("Store", "Jobs in code", "Recurring stored jobs", "One-offs", "Version")
+HEADLINE_STORES = ("sqlite", "redis", "postgres")
+HEADLINE_HEADS = ("Work", *(STORES[kind] for kind in HEADLINE_STORES))
 SECTION = r"(?s)<!-- begin (\S+) -->\n\n(.*?)\n\n<!-- end \1 -->"
 Servers = Mapping[str, str]
 
@@ -92,47 +93,53 @@ def headline_cell(own_rates: Sequence[float], other_rates: Mapping[str, Sequence
     return f"{number(ratio)}× {LIBRARIES[fastest].title} ({number(min(ratios))}–{number(max(ratios))})"
 
 
-def rates_on(kind: str, figure: str, rounds: Rounds) -> dict[str, list[float]]:
-    """Return one figure of each round on a store, by library."""
-    return {
-        library: [figures[figure] for figures in its_rounds]
-        for (store, library), its_rounds in rounds.items()
-        if store == kind
+def headline_row(work: str, figure: str, rounds: Rounds, own_library: str = "leaselib") -> list[str]:
+    """Return a row of the README's table, which compares one figure on each store."""
+    row = [work]
+    for kind in HEADLINE_STORES:
+        rates = {
+            library: [figures[figure] for figures in its_rounds]
+            for (store, library), its_rounds in rounds.items()
+            if store == kind
+        }
+        other_rates = {library: rates[library] for library in bench_peers.PEERS if library in rates}
+        row.append(headline_cell(rates[own_library], other_rates))
+    return row
+
+
+def scheduled_headline(rounds: Rounds) -> list[list[str]]:
+    return [
+        headline_row("Run jobs in code", "runs", rounds),
+        headline_row("Run recurring stored jobs", "runs", rounds, bench_peers.STORED),
+    ]
+
+
+def one_off_headline(rounds: Rounds) -> list[list[str]]:
+    # A library that has no call for many jobs creates them singly.
+    bulk_rounds = {
+        pair: [{"bulk": figures.get("bulk", figures["put"])} for figures in its_rounds]
+        for pair, its_rounds in rounds.items()
     }
+    return [
+        headline_row("Run one-offs", "runs", rounds),
+        headline_row("Create one-offs singly", "put", rounds),
+        headline_row("Create one-offs in bulk", "bulk", bulk_rounds),
+    ]
 
 
-def local_headline(rounds: Rounds) -> list[list[str]]:
-    """Return the README's rows for the local stores that instances can share."""
-    rows = []
-    for kind in ("sqlite", "redis", "postgres"):
-        rates = rates_on(kind, "runs", rounds)
-        in_code, stored = rates.pop("leaselib"), rates.pop(bench_peers.STORED)
-        rows.append([STORES[kind], headline_cell(in_code, rates), headline_cell(stored, rates), ""])
-    return rows
-
-
-def distant_headline(rounds: Rounds) -> list[list[str]]:
-    """Return the README's rows for the distant stores."""
-    rows = []
-    for kind in ("redis", "postgres"):
-        cells = {}
-        for figure in bench_hosted.COLUMNS:
-            rates = rates_on(kind, figure, rounds)
-            own_rates = rates.pop("leaselib")
-            cells[figure] = headline_cell(own_rates, rates)
-        rows.append([bench_hosted.KINDS[kind], cells["scheduled"], "", cells["one_offs"]])
-    return rows
+def hosted_headline(rounds: Rounds) -> list[list[str]]:
+    return [
+        headline_row("Hosted: run jobs in code", "scheduled", rounds),
+        headline_row("Hosted: run one-offs", "one_offs", rounds),
+    ]
 
 
 def write_headline(rows: Sequence[Sequence[str]], page: Path = PROJECT_README) -> None:
-    """Write these stores' rows to the README's table, with leaselib's version. Keep the rows of the other stores."""
-    rows_by_store = {}
-    for line in read_sections(page)["throughput"].splitlines()[2:]:
-        cells = [cell.strip() for cell in line.split("|")[1:-1]]
-        rows_by_store[cells[0]] = cells
-    for row in rows:
-        rows_by_store[row[0]] = [*row, leaselib.__version__]
-    table = markdown_table(HEADLINE_HEADS, list(rows_by_store.values()), text_columns=len(HEADLINE_HEADS))
+    """Write these rows to the README's table, and keep its other rows."""
+    lines = read_sections(page)["throughput"].splitlines()[2:]
+    old_rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines]
+    rows_by_work = {row[0]: row for row in [*old_rows, *rows]}
+    table = markdown_table(HEADLINE_HEADS, list(rows_by_work.values()), text_columns=len(HEADLINE_HEADS))
     write_section("throughput", table, page)
 
 
@@ -159,18 +166,19 @@ def scheduled(servers: Servers, options: argparse.Namespace) -> str:
     rounds = bench_peers.measure_scheduled(servers, libraries, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
     results = bench_peers.summarize_with_duplicates(servers, rounds)
     (HERE / "peers.svg").write_text(bench_peers.scheduled_chart(results), "utf-8")
-    write_headline(local_headline(rounds))
+    write_headline(scheduled_headline(rounds))
     return bench_peers.scheduled_table(results)
 
 
 def one_offs(servers: Servers, options: argparse.Namespace) -> str:
-    results = bench_peers.compare_one_offs(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
-    return bench_peers.one_off_table(results)
+    rounds = bench_peers.measure_one_offs(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
+    write_headline(one_off_headline(rounds))
+    return bench_peers.one_off_table(bench_peers.summarize_rounds(rounds))
 
 
 def hosted(servers: Servers, options: argparse.Namespace) -> str:
     rounds = bench_hosted.compare({kind: servers[kind] for kind in bench_hosted.KINDS}, options.rounds)
-    write_headline(distant_headline(rounds))
+    write_headline(hosted_headline(rounds))
     return bench_hosted.hosted_table(rounds)
 
 

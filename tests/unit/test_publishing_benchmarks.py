@@ -65,12 +65,12 @@ def test_every_section_names_its_version(publish):
     assert [name for name, text in sections.items() if publish.MEASURED_WITH not in text] == ["setup"]
 
 
-def test_readme_names_the_version_of_each_row(publish):
-    sections = publish.read_sections(publish.PAGE)
-    for row in publish.read_sections(publish.PROJECT_README)["throughput"].splitlines()[2:]:
-        store, *_, version = (cell.strip() for cell in row.strip("|").split("|"))
-        part = "hosted" if store in publish.bench_hosted.KINDS.values() else "scheduled"
-        assert re.search(rf"{publish.MEASURED_WITH} (\S*\d)", sections[part])[1] == version, store
+def test_readme_has_a_ratio_in_every_cell(publish):
+    heads, _, *rows = publish.read_sections(publish.PROJECT_README)["throughput"].splitlines()
+    assert heads == "| Work | SQLite | Redis | PostgreSQL |"
+    assert rows
+    for row in rows:
+        assert re.fullmatch(r"\| [^|]+( \| [\d.]+× [^|]+){3} \|", row), row
 
 
 def test_headline_has_the_fastest_library_and_the_range_of_ratios_within_rounds(publish):
@@ -82,39 +82,57 @@ def test_headline_has_the_fastest_library_and_the_range_of_ratios_within_rounds(
     measured["redis", "celery"] = [publish.bench_peers._by_threads(rates) for rates in [(200, 9), (240, 250), (9, 400)]]
     measured["postgres", "procrastinate"] = rounds("runs", 10, 20, 900)
 
-    assert publish.local_headline(measured) == [
-        ["SQLite", "2.0× Huey (1.6–4.0)", "1.5× Huey (1.0–3.0)", ""],
-        ["Redis", "0.8× Celery + RedBeat (0.5–1.0)", "0.6× Celery + RedBeat (0.25–0.75)", ""],
-        ["PostgreSQL", "2.0× Huey (1.6–4.0)", "1.5× Huey (1.0–3.0)", ""],
+    assert publish.scheduled_headline(measured) == [
+        ["Run jobs in code", "2.0× Huey (1.6–4.0)", "0.8× Celery + RedBeat (0.5–1.0)", "2.0× Huey (1.6–4.0)"],
+        [
+            "Run recurring stored jobs",
+            "1.5× Huey (1.0–3.0)",
+            "0.6× Celery + RedBeat (0.25–0.75)",
+            "1.5× Huey (1.0–3.0)",
+        ],
     ]
     table = publish.bench_peers.scheduled_table(publish.bench_peers.summarize_rounds(measured))
     assert "| Redis | Celery + RedBeat | 200 | 250 | 250 (1.2×, 1.0–2.0) |" in table
 
 
-def test_distant_store_is_compared_with_the_fastest_library_for_each_kind_of_job(publish):
+def test_library_without_a_bulk_call_is_compared_by_its_single_calls(publish):
     measured = {}
-    for kind in ("redis", "postgres"):
+    for kind in ("sqlite", "redis", "postgres"):
+        measured[kind, "leaselib"] = [{"runs": 300, "put": 100, "bulk": 600}]
+        measured[kind, "huey"] = [{"runs": 150, "put": 200}]
+    measured["postgres", "procrastinate"] = [{"runs": 10, "put": 50, "bulk": 1200}]
+
+    assert publish.one_off_headline(measured) == [
+        ["Run one-offs", *["2.0× Huey (2.0–2.0)"] * 3],
+        ["Create one-offs singly", *["0.5× Huey (0.5–0.5)"] * 3],
+        ["Create one-offs in bulk", *["3.0× Huey (3.0–3.0)"] * 2, "0.5× procrastinate (0.5–0.5)"],
+    ]
+
+
+def test_hosted_store_is_compared_with_the_fastest_library_for_each_kind_of_job(publish):
+    measured = {}
+    for kind in ("sqlite", "redis", "postgres"):
         measured[kind, "leaselib"] = [{"scheduled": 400, "one_offs": 300}]
         measured[kind, "huey"] = [{"scheduled": 50, "one_offs": 150}]
     measured["postgres", "procrastinate"] = [{"scheduled": 100, "one_offs": 10}]
 
-    assert publish.distant_headline(measured) == [
-        ["Redis, 20 ms away", "8.0× Huey (8.0–8.0)", "", "2.0× Huey (2.0–2.0)"],
-        ["PostgreSQL, 20 ms away", "4.0× procrastinate (4.0–4.0)", "", "2.0× Huey (2.0–2.0)"],
+    assert publish.hosted_headline(measured) == [
+        ["Hosted: run jobs in code", *["8.0× Huey (8.0–8.0)"] * 2, "4.0× procrastinate (4.0–4.0)"],
+        ["Hosted: run one-offs", *["2.0× Huey (2.0–2.0)"] * 3],
     ]
 
 
-def test_rows_of_the_headline_keep_their_version_until_they_are_measured_again(publish, tmp_path):
+def test_rows_of_the_headline_keep_their_place_and_figures_until_they_are_measured_again(publish, tmp_path):
     page = tmp_path / "README.md"
-    old_rows = [["SQLite", "1×", "2×", "", "1.0"], ["Redis", "3×", "4×", "", "1.0"]]
+    old_rows = [["Run", "1×", "2×", "3×"], ["Create", "4×", "5×", "6×"]]
     page.write_text(page_with(throughput=publish.markdown_table(publish.HEADLINE_HEADS, old_rows)), "utf-8")
 
-    publish.write_headline([["Distant", "7×", "", "8×"], ["SQLite", "5×", "6×", ""]], page)
+    publish.write_headline([["Hosted", "7×", "8×", "9×"], ["Run", "3×", "2×", "1×"]], page)
 
     assert publish.read_sections(page)["throughput"].splitlines()[2:] == [
-        f"| SQLite | 5× | 6× |  | {__version__} |",
-        "| Redis | 3× | 4× |  | 1.0 |",
-        f"| Distant | 7× |  | 8× | {__version__} |",
+        "| Run | 3× | 2× | 1× |",
+        "| Create | 4× | 5× | 6× |",
+        "| Hosted | 7× | 8× | 9× |",
     ]
 
 
