@@ -22,7 +22,7 @@ OLD_INSTANCES = ("a", "b", "c")
 GAP_RANGE_S = (27, 33)
 """The time between two replacements. Exactly 30 s would always meet the libraries' 30 s timeouts at the same point."""
 ROUNDS = 12
-STAGGER_S = 5.5
+STAGGER_S = 8
 
 
 class RollingTrial(trials.Trial):
