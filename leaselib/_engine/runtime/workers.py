@@ -68,9 +68,12 @@ class Workers:
         The pause lasts until pool threads have taken the queued attempts. If a source's last run took less than half
         the batch's round trip, the pause also lasts until that source's new runs have ended, but no longer than that.
         If all queued attempts are expected to be instant, one thread executes them during the pause.
+
+        There is no pause during a shortage of threads. A new thread could take its attempt before `retry_failed_spawn`
+        has seen that thread, and the shortage would then seem to go on.
         """
         queue = self.pool.queue
-        if not queue:
+        if not queue or self.spawn_error is not None:
             return
         limit_ms = min(round_trip_ms // 2, MAX_END_WAIT_MS)
         durations_ms = {attempt: self._last_durations_ms.get(attempt.job.source, math.inf) for attempt in queue}

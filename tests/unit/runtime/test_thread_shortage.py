@@ -6,6 +6,7 @@ import pytest
 
 from leaselib import At
 from leaselib._engine.core import Timing
+from leaselib._engine.runtime.workers import Workers
 from tests.support.schedulers.runtime import WAIT_S, refuse_threads, started
 from tests.support.waiting import until
 
@@ -72,13 +73,16 @@ def test_shortage_ends_when_a_thread_becomes_free_although_no_other_can_start(mo
         until(lambda: app.scheduler.health().thread_error is None)
 
 
-def test_shortage_ends_when_a_waiting_run_gets_the_last_possible_thread(monkeypatch):
+@pytest.mark.parametrize("extra_pause_s", [0, 0.2])
+def test_shortage_ends_when_a_waiting_run_gets_the_last_possible_thread(monkeypatch, extra_pause_s):
     def start_last_thread(thread):
         start(thread)
         if thread.name.startswith("leaselib-worker"):
             refuse_threads(monkeypatch, "worker")
 
-    start = threading.Thread.start
+    start, pause = threading.Thread.start, Workers._wait_for_awaited
+    # A longer pause after a batch lets the thread start, and take its run, during that pause.
+    monkeypatch.setattr(Workers, "_wait_for_awaited", lambda self, seconds: pause(self, seconds + extra_pause_s))
     refuse_threads(monkeypatch, "worker")
     with started(settings={"timing": TIMING}, lease=600, catch_up=60, jitter=0) as app:
         app.run(fail, heartbeat=0.02)
