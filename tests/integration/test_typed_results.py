@@ -45,10 +45,10 @@ def test_keys_of_a_typed_result_become_strings_as_in_a_plain_one():
     assert decode_value(encode_result(result)) == {"1": "text", "null": Decimal(2), "false": [Decimal(3)]}
 
 
-@pytest.mark.parametrize("value", [TYPED, LARGE], ids=["typed", "large"])
-def test_previous_release_finds_an_error_instead_of_a_result_that_it_would_misread(value):
-    stored = json.loads(encode_payload(progress=None, result=encode_result(value)))
-    assert ("result" in stored, "result_error" in stored) == (False, True)
+@pytest.mark.parametrize(("name", "key"), [("typed", "value"), ("lookalike", "value"), ("large", "result")])
+def test_only_a_typed_result_has_the_key_that_readers_unpack(name, key):
+    stored = json.loads(encode_payload(progress=None, result=encode_result(VALUES[name])))
+    assert stored.keys() == {"leaselib:payload", key}
 
 
 def test_values_of_earlier_releases_stay_plain():

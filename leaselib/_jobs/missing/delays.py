@@ -9,7 +9,7 @@ claim moves the job's due time on. So a delay has three steps:
 
 1. `begin` saves the due time in the key `delayed_from`.
 2. `restore_due_time` undoes what refused claims have done. An instance makes one such claim before it notices the
-   pause, and an instance of 2.1.0 makes one for each slot.
+   pause.
 3. `end` removes the pause from the record, and lists the slots that cannot be caught up. A resume does that itself. An
    instance does it after a pause that has run out, and for whatever the resume could not decide.
 """
@@ -74,7 +74,7 @@ def preserve(state: JobState, schedule: Schedule, now_ms: int) -> Settlement | N
     if pause is None and facts.delay is not None:
         changes["delayed_from"] = None
     elif pause is not None and pause.is_active(now_ms) and (facts.delay is None or facts.delay[0] != pause.since_ms):
-        # The pause comes from release 2.1.0, from an import or from the hold. Without the key, the refused slots would
+        # The pause comes from old data, from an import or from the hold. Without the key, the refused slots would
         # count as skipped once the pause has run out.
         from_ms = delayed_from_ms(facts, now_ms, is_one_off=is_one_off)
         changes["delayed_from"] = [pause.since_ms, from_ms or pause.since_ms]

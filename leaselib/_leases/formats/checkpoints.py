@@ -1,11 +1,10 @@
 """JSON encoding and size limits for checkpoints and results.
 
 A value that has only JSON's types is stored as it is. Any other is stored as `[_TYPED_MARKER, types, plain]`, with the
-two parts from `argument_types.split_types`. So is a plain value that looks like such a list. The form is a list because
-release 2.1.0 passes it on as `ctx.resume`, where most handlers fail on a list, but would start anew on a dict.
+two parts from `argument_types.split_types`. So is a plain value that looks like such a list.
 
-Release 2.1.0 would read a typed result as text, and its export would drop a large one without a word. So a payload has
-such a result under the key `value`, beside a `result_error`. That release sees only the error.
+A payload has a result of that form under the key `value`, and any other under `result`. What `result` holds is never
+unpacked, because old data can have a plain list there that looks typed.
 """
 
 import json
@@ -35,8 +34,6 @@ _PAYLOAD_MARKER = "leaselib:payload"
 """The key that distinguishes a result payload from a checkpoint. Both are stored in `RunRecord.checkpoint`."""
 _TYPED_MARKER = "leaselib:typed"
 _TYPED_PREFIX = f'["{_TYPED_MARKER}",'
-_MAX_RESULT_BYTES_OF_2_1 = 16 * 1024
-_RESULT_ERROR_FOR_2_1 = "It has over 16 KiB or a type that JSON lacks, and release 2.1 cannot read or export that."
 _UNREADABLE_RESULT = "Its types are malformed, or are from a later release."
 
 _JSON_STRING = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"')
@@ -196,11 +193,9 @@ def encode_payload(
         members.append('"discarded":true')
     if progress is not None:
         members.append(f'"progress":{json.dumps(progress)}')
-    if result is not None and (result.startswith(_TYPED_PREFIX) or len(result.encode()) > _MAX_RESULT_BYTES_OF_2_1):
-        members.append(f'"value":{result}')
-        result_error = _RESULT_ERROR_FOR_2_1
-    elif result is not None:
-        members.append(f'"result":{result}')
+    if result is not None:
+        key = "value" if result.startswith(_TYPED_PREFIX) else "result"
+        members.append(f'"{key}":{result}')
     if result_error is not None:
         members.append(f'"result_error":{json.dumps(shorten(result_error, _MAX_RESULT_ERROR_LENGTH))}')
     if traceback is not None:
@@ -226,7 +221,7 @@ def decode_payload(text: str) -> RunPayload:
     if isinstance(value, dict) and (_PAYLOAD_MARKER in value or _is_unmarked_payload(value)):
         traceback, result_error, error_class = map(value.get, ("traceback", "result_error", "error_class"))
         result = value.get("result")
-        if "value" in value:
+        if "value" in value:  # Release 2.2.0 wrote a `result_error` beside it, which does not apply.
             try:
                 result, result_error = _with_types(value["value"]), None
             except DECODE_ERRORS:
