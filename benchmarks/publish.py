@@ -1,4 +1,4 @@
-"""Measure the published figures, and write them to benchmarks/README.md, the charts and the project's README.
+"""Measure the published figures, and write them to benchmarks/README.md and its charts.
 
     python benchmarks/publish.py [failover] [rolling] [idle] [scheduled] [one-offs] [requests] ...
 
@@ -30,7 +30,7 @@ from bench_idle import idle_table
 from bench_scaling import scaling_table
 from bench_storage import storage_table
 from failover import trials
-from failover.chart import TITLE, failover_chart
+from failover.chart import failover_chart
 from failover.results import Results, fault_tables, rolling_table
 from harness.common import STORES, Rounds, describe_environment, markdown_table, number, require_packages, store_url
 from harness.libraries import LIBRARIES
@@ -39,13 +39,12 @@ import leaselib
 
 HERE = Path(__file__).parent
 PAGE = HERE / "README.md"
-PROJECT_README = HERE.parent / "README.md"
 MIN_ROUNDS = 3
 MIN_THROUGHPUT_ROUNDS = 5
 PEER_PACKAGES = [package for name in bench_peers.PEERS for package in LIBRARIES[name].packages]
 MEASURED_WITH = "Measured with leaselib"
-HEADLINE_STORES = ("sqlite", "redis", "postgres")
-HEADLINE_HEADS = ("Work", *(STORES[kind] for kind in HEADLINE_STORES))
+SUMMARY_STORES = ("sqlite", "redis", "postgres")
+SUMMARY_HEADS = ("Work", *(STORES[kind] for kind in SUMMARY_STORES))
 SECTION = r"(?s)<!-- begin (\S+) -->\n\n(.*?)\n\n<!-- end \1 -->"
 Servers = Mapping[str, str]
 
@@ -80,12 +79,12 @@ def adopt_setup(setup: str, parts: Sequence[str], page: Path = PAGE) -> None:
         sys.exit(
             f"{setup}\nThe page names another setup. Measure all parts, or run a part's script to print its table."
         )
-    for name in PARTS:
+    for name in (*PARTS, "throughput"):
         write_section(name, "", page)
     write_section("setup", setup, page)
 
 
-def headline_cell(own_rates: Sequence[float], other_rates: Mapping[str, Sequence[float]]) -> str:
+def summary_cell(own_rates: Sequence[float], other_rates: Mapping[str, Sequence[float]]) -> str:
     """Format leaselib's ratio to the fastest other library, with its range. Each library has one rate per round."""
     fastest = max(other_rates, key=lambda library: statistics.median(other_rates[library]))
     ratio = statistics.median(own_rates) / statistics.median(other_rates[fastest])
@@ -93,53 +92,53 @@ def headline_cell(own_rates: Sequence[float], other_rates: Mapping[str, Sequence
     return f"{number(ratio)}× {LIBRARIES[fastest].title} ({number(min(ratios))}–{number(max(ratios))})"
 
 
-def headline_row(work: str, figure: str, rounds: Rounds, own_library: str = "leaselib") -> list[str]:
-    """Return a row of the README's table, which compares one figure on each store."""
+def summary_row(work: str, figure: str, rounds: Rounds, own_library: str = "leaselib") -> list[str]:
+    """Return a row of the summary of throughput, which compares one figure on each store."""
     row = [work]
-    for kind in HEADLINE_STORES:
+    for kind in SUMMARY_STORES:
         rates = {
             library: [figures[figure] for figures in its_rounds]
             for (store, library), its_rounds in rounds.items()
             if store == kind
         }
         other_rates = {library: rates[library] for library in bench_peers.PEERS if library in rates}
-        row.append(headline_cell(rates[own_library], other_rates))
+        row.append(summary_cell(rates[own_library], other_rates))
     return row
 
 
-def scheduled_headline(rounds: Rounds) -> list[list[str]]:
+def scheduled_summary(rounds: Rounds) -> list[list[str]]:
     return [
-        headline_row("Run jobs in code", "runs", rounds),
-        headline_row("Run recurring stored jobs", "runs", rounds, bench_peers.STORED),
+        summary_row("Run jobs in code", "runs", rounds),
+        summary_row("Run recurring stored jobs", "runs", rounds, bench_peers.STORED),
     ]
 
 
-def one_off_headline(rounds: Rounds) -> list[list[str]]:
+def one_off_summary(rounds: Rounds) -> list[list[str]]:
     # A library that has no call for many jobs creates them singly.
     bulk_rounds = {
         pair: [{"bulk": figures.get("bulk", figures["put"])} for figures in its_rounds]
         for pair, its_rounds in rounds.items()
     }
     return [
-        headline_row("Run one-offs", "runs", rounds),
-        headline_row("Create one-offs singly", "put", rounds),
-        headline_row("Create one-offs in bulk", "bulk", bulk_rounds),
+        summary_row("Run one-offs", "runs", rounds),
+        summary_row("Create one-offs singly", "put", rounds),
+        summary_row("Create one-offs in bulk", "bulk", bulk_rounds),
     ]
 
 
-def hosted_headline(rounds: Rounds) -> list[list[str]]:
+def hosted_summary(rounds: Rounds) -> list[list[str]]:
     return [
-        headline_row("Hosted: run jobs in code", "scheduled", rounds),
-        headline_row("Hosted: run one-offs", "one_offs", rounds),
+        summary_row("Hosted: run jobs in code", "scheduled", rounds),
+        summary_row("Hosted: run one-offs", "one_offs", rounds),
     ]
 
 
-def write_headline(rows: Sequence[Sequence[str]], page: Path = PROJECT_README) -> None:
-    """Write these rows to the README's table, and keep its other rows."""
+def write_summary(rows: Sequence[Sequence[str]], page: Path = PAGE) -> None:
+    """Write these rows to the summary of throughput, and keep its other rows."""
     lines = read_sections(page)["throughput"].splitlines()[2:]
     old_rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines]
     rows_by_work = {row[0]: row for row in [*old_rows, *rows]}
-    table = markdown_table(HEADLINE_HEADS, list(rows_by_work.values()), text_columns=len(HEADLINE_HEADS))
+    table = markdown_table(SUMMARY_HEADS, list(rows_by_work.values()), text_columns=len(SUMMARY_HEADS))
     write_section("throughput", table, page)
 
 
@@ -155,9 +154,8 @@ def rolling(servers: Servers, options: argparse.Namespace) -> str:
 
 
 def render_failover(results: Results) -> str:
-    """Write the README's chart, and return the tables."""
+    """Write the chart, and return the tables."""
     (HERE / "failover.svg").write_text(failover_chart(results), "utf-8")
-    write_section("failover", f"![{TITLE}](benchmarks/failover.svg)", PROJECT_README)
     return fault_tables(results, brief=True)
 
 
@@ -166,19 +164,19 @@ def scheduled(servers: Servers, options: argparse.Namespace) -> str:
     rounds = bench_peers.measure_scheduled(servers, libraries, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
     results = bench_peers.summarize_with_duplicates(servers, rounds)
     (HERE / "peers.svg").write_text(bench_peers.scheduled_chart(results), "utf-8")
-    write_headline(scheduled_headline(rounds))
+    write_summary(scheduled_summary(rounds))
     return bench_peers.scheduled_table(results)
 
 
 def one_offs(servers: Servers, options: argparse.Namespace) -> str:
     rounds = bench_peers.measure_one_offs(servers, bench_peers.PEERS, max(options.rounds, MIN_THROUGHPUT_ROUNDS))
-    write_headline(one_off_headline(rounds))
+    write_summary(one_off_summary(rounds))
     return bench_peers.one_off_table(bench_peers.summarize_rounds(rounds))
 
 
 def hosted(servers: Servers, options: argparse.Namespace) -> str:
     rounds = bench_hosted.compare({kind: servers[kind] for kind in bench_hosted.KINDS}, options.rounds)
-    write_headline(hosted_headline(rounds))
+    write_summary(hosted_summary(rounds))
     return bench_hosted.hosted_table(rounds)
 
 
