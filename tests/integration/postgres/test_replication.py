@@ -173,7 +173,9 @@ def test_logical_replication_continues_after_the_manuals_steps(make_store, insta
             until(lambda: is_replicated("orders"), "the application's table to replicate")
         if filled_table:  # The upgrade from version 8 adds no table, so it needs no steps.
             subscriber.sql(schema_sql())
-            follow_manual(f"TRUNCATE leaselib.{filled_table}", pages.CHANGELOG if installed else "postgresql.md")
+            follow_manual(
+                f"TRUNCATE leaselib.{filled_table}", "older-upgrade-steps.md" if installed else "postgresql.md"
+            )
             publisher.sql(schema_sql())
         start_run(store)
         if filled_table:
