@@ -131,15 +131,16 @@ class PageTests(TestCase):
         self.user = User.objects.create_user("ann", "ann@example.com")
         self.simulation = self.enterContext(Simulation(jobs.scheduler, fake_time=True, raise_errors=False))
 
-    def test_mails_are_spaced_and_a_deleted_user_needs_no_repair(self):
+    def test_mails_are_spaced_and_only_a_user_without_an_address_needs_no_repair(self):
         for _ in range(3):
             jobs.send.enqueue(self.user.id)
         self.simulation.advance(seconds=5)
         self.assertEqual(len(mail.outbox), 1)
-        name = jobs.send.enqueue(0)
+        name, unknown = jobs.send.enqueue(User.objects.create_user("bob").id), jobs.send.enqueue(0)
         self.simulation.advance(minutes=1)
         job = jobs.scheduler.view(name)
         self.assertEqual((len(mail.outbox), job.state, job.needs_rerun), (3, "failed", False))
+        self.assertTrue(jobs.scheduler.view(unknown).needs_rerun)
 
     def test_only_the_owner_polls_a_result(self):
         request = SimpleNamespace(user=self.user)
