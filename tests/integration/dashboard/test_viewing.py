@@ -28,6 +28,16 @@ def test_visitor_without_permission_learns_nothing_about_the_store(store, author
     assert store.audit_log() == []
 
 
+def test_async_authorize_admits_nobody(store, caplog):
+    async def deny(*_):
+        return None
+
+    store.add_run("sync")
+    app = dashboard(store, authorize=deny)
+    assert {fetch(app, f"/{route}?name=sync").status for route in ROUTES} == {500}
+    assert "authorize returned a coroutine" in caplog.text
+
+
 def test_permission_to_view_gives_a_read_only_dashboard(store):
     store.add_run("sync")
     app = dashboard(store, authorize=lambda environ, action, job: (action, job) == ("view", "*"))

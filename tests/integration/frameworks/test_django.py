@@ -199,6 +199,8 @@ from django.urls import path, re_path
 from leaselib.integrations.django.dashboard import dashboard
 
 def authorize(request, action, job):
+    if action == "view":
+        return True
     if request.user.is_superuser and action == "pause" and job == "sync":
         return request.user.get_username()
     return None
