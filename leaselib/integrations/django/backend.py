@@ -31,7 +31,7 @@ class TaskBackend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
         super().__init__(alias, params)
-        self._options = BackendOptions(alias, self.options)
+        self._options = BackendOptions(alias, params)
 
     def validate_task(self, task: Task) -> None:
         """Check a task, and register its handler. Django calls this whenever a task is defined or copied.

@@ -7,7 +7,7 @@ import pickle
 import sys
 import threading
 from datetime import UTC, datetime, timedelta
-from types import MappingProxyType
+from types import MappingProxyType, SimpleNamespace
 from unittest import mock
 
 import django
@@ -24,6 +24,7 @@ from django.utils.json import normalize_json
 
 from leaselib import ConfigurationError, StoreError
 from leaselib._engine.runtime.notifications.listeners import Listeners
+from leaselib._jobs.config.options import OPTION_NAMES
 from leaselib.testing import Simulation
 from tests.support.waiting import until
 
@@ -58,10 +59,17 @@ ERRORS = {
     "misleading": ValueError("first line\nos.system: second line" + "x" * 100_000),
     "group": ExceptionGroup("several", [KeyError()]),
     "exit": SystemExit(3),
+    "clean exit": SystemExit(0),
+    "bare exit": SystemExit(),
     "not imported": type("Error", (Exception,), {"__module__": "this"})(),
     "named like another class": type("Thread", (Exception,), {"__module__": "threading"})(),
 }
-UNSTORABLE = {"object": object(), "datetime": datetime.now(UTC), "large": "x" * 1_000_000, "nan": float("nan")}
+HUGE = {
+    "range": range(10**12),
+    "repeated": [{"key": ["x" * 1000] * 1000}] * 50_000,
+    "keys": [{"x" * 10**6: 0}] * 50_000,
+}
+UNSTORABLE = {"object": object(), "datetime": datetime.now(UTC), "large": "x" * 1_000_000, "nan": float("nan"), **HUGE}
 
 
 @task
@@ -225,7 +233,41 @@ def test_argument_that_cannot_be_stored_is_refused(simulation, sent, value, erro
     assert list(scheduler.find_jobs()) == sent == []
 
 
-@pytest.mark.parametrize("kind", ["plain", "nested", "misleading", "group", "exit"])
+@pytest.mark.parametrize("kind", HUGE)
+def test_huge_argument_is_refused_before_it_is_converted(simulation, kind):
+    with pytest.raises(ConfigurationError, match="limited to 65536 bytes"):
+        echo.enqueue(HUGE[kind])
+    with pytest.raises(ConfigurationError, match="limited to 65536 bytes"):
+        echo.enqueue(value=HUGE[kind])
+
+
+def test_missing_result_raises_the_class_of_the_backport_too(simulation):
+    backport = SimpleNamespace(TaskResultDoesNotExist=type("TaskResultDoesNotExist", (Exception,), {}))
+    with mock.patch.dict(sys.modules, {"django_tasks.exceptions": backport}):
+        for expected in (TaskResultDoesNotExist, backport.TaskResultDoesNotExist):
+            with pytest.raises(expected, match="unknown"):
+                echo.get_result("unknown")
+
+
+@pytest.mark.parametrize(
+    ("queues", "reported"), [(["bulk", "default"], "default"), (["post", "bulk"], "bulk"), ([], "mail")]
+)
+def test_tasks_outlive_their_queue(simulation, queues, reported):
+    finished = after(simulation, echo.using(queue_name="mail").enqueue())
+    waiting = echo.using(queue_name="mail").enqueue()
+    with override_settings(TASKS={"default": {"BACKEND": BACKEND, "QUEUES": queues}}):
+        for result in (finished, waiting):
+            assert after(simulation, result).status == "SUCCESSFUL"
+            assert echo.get_result(result.id).task.queue_name == reported
+
+
+def test_delayed_task_outlives_the_switch_to_time_zones(simulation):
+    with override_settings(USE_TZ=False):
+        result = echo.using(run_after=timezone.make_naive(simulation.now + timedelta(minutes=5))).enqueue()
+    assert after(simulation, result).status == "SUCCESSFUL"
+
+
+@pytest.mark.parametrize("kind", ["plain", "nested", "misleading", "group", "exit", "clean exit", "bare exit"])
 def test_error_has_its_class_and_traceback(simulation, kind):
     result = pickle.loads(pickle.dumps(after(simulation, fail.enqueue(kind))))
     (error,) = result.errors
@@ -338,6 +380,33 @@ def test_invalid_options_name_the_setting(options, message):
         pytest.raises(ImproperlyConfigured, match=rf"TASKS\['default'\]\['OPTIONS'\].*{message}"),
     ):
         echo.enqueue()
+
+
+@pytest.mark.parametrize("empty", [None, "", " ", "None"])
+def test_every_option_may_be_empty(simulation, empty):
+    options = dict.fromkeys((*OPTION_NAMES, "RATE", "concurrency", "retention", "retry_on", "tries"), empty)
+    for given in (options, {echo.module_path: options}, {echo.module_path: None}, None):
+        with override_settings(TASKS={"default": {"BACKEND": BACKEND, "OPTIONS": given}}):
+            assert after(simulation, echo.enqueue()).status == "SUCCESSFUL"
+
+
+@pytest.mark.parametrize(("own", "attempts"), [("", 5), (None, 1)])
+def test_none_overrides_a_shared_option_but_an_empty_string_does_not(simulation, own, attempts):
+    options = {"retry_on": OSError, fail.module_path: {"RETRY_ON": own}}
+    with override_settings(TASKS={"default": {"BACKEND": BACKEND, "OPTIONS": options}}):
+        assert after(simulation, fail.enqueue("temporary")).attempts == attempts
+
+
+@pytest.mark.parametrize(
+    ("key", "value"), [("RATE", "1/s"), ("concurrency", 1), ("max_runtime", 5), ("options", {}), ("shop.tasks.a", {})]
+)
+def test_option_outside_the_options_is_refused(key, value):
+    with pytest.raises(ImproperlyConfigured, match=f"'{key}' outside its 'OPTIONS'"):
+        TaskBackend("default", {"BACKEND": BACKEND, key: value})
+
+
+def test_keys_of_other_backends_are_ignored():
+    assert TaskBackend("default", {"ENQUEUE_ON_COMMIT": True, "QUEUES": {"mail": 1}}).queues == {"mail"}
 
 
 anonymous = [lambda: None]

@@ -101,6 +101,40 @@ def test_misspelled_path_in_the_options_stops_the_project(project):
     assert "Did you mean 'shop.tasks.work'?" in shell(project, "", succeeds=False)
 
 
+LATER_APP = """
+from django.apps import AppConfig
+from django.tasks import task
+
+class ShopConfig(AppConfig):
+    name = "shop"
+
+    def ready(self):
+        from shop.mail import plain, welcome
+        task(plain.work)
+"""
+
+
+def test_options_can_name_the_tasks_that_a_later_app_defines(project):
+    paths = ["shop.mail.plain.work", "shop.mail.welcome.work"]
+    project.write("shop/apps.py", LATER_APP)
+    project.write("shop/mail/plain.py", "def work(): pass")
+    project.write("shop/mail/welcome.py", TASK)
+    project.append("settings.py", f"TASKS['default']['OPTIONS'] = dict.fromkeys({paths}, {{'max_workers': 1}})")
+    assert shell(project, LIST_HANDLERS).strip() == str(paths)
+
+
+def test_path_under_which_a_task_is_only_imported_stops_the_project(project):
+    project.write("shop/tasks.py", TASK)
+    project.write("shop/views.py", "from shop.tasks import work")
+    project.append("settings.py", "TASKS['default']['OPTIONS'] = {'shop.views.work': {'max_workers': 1}}")
+    assert "has options for 'shop.views.work'" in shell(project, "", succeeds=False)
+
+
+def test_older_django_is_named_as_the_cause(project):
+    project.append("settings.py", "import django; django.VERSION, django.__version__ = (5, 2, 9, 'final', 0), '5.2.9'")
+    assert "needs Django 6.1 or newer, but found 5.2.9" in shell(project, "", succeeds=False)
+
+
 def test_check_requires_the_app(project):
     project.append("settings.py", "INSTALLED_APPS = ['shop']")
     project.write("shop/models.py", TASK)

@@ -5,6 +5,7 @@ store has accepted the outcome.
 """
 
 import logging
+import sys
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
@@ -13,8 +14,17 @@ from datetime import datetime
 from functools import cache
 from typing import Any, cast
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, Task, TaskContext, TaskResult, TaskResultStatus, signals
+from django.tasks import (
+    DEFAULT_TASK_BACKEND_ALIAS,
+    Task,
+    TaskContext,
+    TaskResult,
+    TaskResultStatus,
+    signals,
+    task_backends,
+)
 from django.tasks.base import DEFAULT_TASK_PRIORITY
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
@@ -26,6 +36,7 @@ from leaselib._jobs.one_offs import generated_names
 from leaselib._leases.formats.checkpoints import encode_result_or_raise
 from leaselib._leases.records import RunRecord
 from leaselib._leases.requests import ListRuns
+from leaselib._system.process.failures import exit_status
 from leaselib._util.clock import to_ms
 from leaselib.integrations.django import scheduler
 from leaselib.integrations.django._discovery import warn_if_task_is_late
@@ -114,6 +125,8 @@ class TaskHandler:
             value = task.call(*context, *args, **kwargs)
         except BaseException as error:
             attempt.error = error
+            if exit_status(error) == 0:  # That is a success in a handler, but a failure in Django's backends.
+                raise SystemExit("The task called sys.exit(). To succeed, it must return.") from error
             raise
         try:
             value = results.as_json(value)
@@ -126,9 +139,16 @@ class TaskHandler:
         return value
 
     def _task_of(self, call: Call) -> Task:
-        """Return the task as it was enqueued."""
-        changes = {"queue_name": call["queue_name"], "run_after": call["run_after"]}
-        return replace(self.task, backend=self.alias, priority=DEFAULT_TASK_PRIORITY, **changes)
+        """Return the task as it was enqueued, except for what Django would refuse under today's settings."""
+        queue_name, run_after = call["queue_name"], call["run_after"]
+        queues = task_backends[self.alias].queues
+        if queues and queue_name not in queues:  # It was renamed or removed. No queue affects how a task runs.
+            queue_name = self.task.queue_name if self.task.queue_name in queues else min(queues)
+        if run_after and settings.USE_TZ:
+            run_after = results.to_aware(run_after)
+        return replace(
+            self.task, backend=self.alias, priority=DEFAULT_TASK_PRIORITY, queue_name=queue_name, run_after=run_after
+        )
 
 
 _handlers: dict[str, TaskHandler] = {}
@@ -169,6 +189,10 @@ def get_result(alias: str, result_id: str) -> TaskResult:
     if handler is not None and handler.alias == alias:
         if found := handler.read(generated_names.join(handler.name, digits)):
             return found[0]
+    # Code that uses the backport `django_tasks` catches that package's class, which is unrelated to Django's.
+    if backport := sys.modules.get("django_tasks.exceptions"):
+        both = type("TaskResultDoesNotExist", (TaskResultDoesNotExist, backport.TaskResultDoesNotExist), {})
+        raise both(result_id)
     raise TaskResultDoesNotExist(result_id)
 
 

@@ -11,9 +11,10 @@ import hashlib
 import inspect
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import chain
 from typing import Any, NamedTuple, TypedDict
 
 from django.conf import settings
@@ -22,6 +23,9 @@ from django.tasks.base import TaskError
 from django.utils import timezone
 from django.utils.json import normalize_json
 
+from leaselib import ConfigurationError
+from leaselib._jobs.config.arguments import MAX_ARGUMENT_BYTES
+from leaselib._leases.formats.checkpoints import MAX_RESULT_BYTES
 from leaselib._leases.records import RunRecord
 from leaselib._leases.views import Attempt
 from leaselib._monitoring.views import JobView
@@ -32,6 +36,7 @@ _STATUS = {
     "success": TaskResultStatus.SUCCESSFUL,
     "failed": TaskResultStatus.FAILED,
 }
+_MAX_BYTES = max(MAX_ARGUMENT_BYTES, MAX_RESULT_BYTES)
 _UNKNOWN_CLASS = "builtins.Exception"
 """The class of an error that had no exception, such as a crash, or whose class an export has left out."""
 
@@ -80,11 +85,31 @@ def split_id(result_id: object) -> tuple[str, str]:
 
 def as_json(value: Any) -> Any:
     """Return a copy of arguments or a return value after the round trip through JSON that Django documents."""
+    _refuse_if_huge(value)
     try:
         text = json.dumps(value, default=normalize_json)  # Django's function is slow, so give it only what JSON lacks.
     except TypeError:
         text = None  # `default` is not called for keys, which Django also allows to be bytes.
     return json.loads(text or json.dumps(normalize_json(value)))
+
+
+def _refuse_if_huge(value: Any) -> None:
+    """Refuse a value that is certain to exceed the limit, because converting it could use up the process's memory."""
+    min_bytes, pending = 0, [value]
+    while pending:
+        item = pending.pop()
+        if not isinstance(item, Sequence | Mapping):
+            continue
+        min_bytes += len(item)
+        if min_bytes > _MAX_BYTES:
+            raise ConfigurationError(
+                f"A task's arguments and its return value are each limited to {_MAX_BYTES} bytes of JSON, got at least "
+                f"{min_bytes}. Store the data elsewhere and pass a reference to it."
+            )
+        if isinstance(item, Mapping):
+            pending.extend(chain.from_iterable(item.items()))
+        elif not isinstance(item, str | bytes):
+            pending.extend(item)
 
 
 def to_aware(time: datetime) -> datetime:
