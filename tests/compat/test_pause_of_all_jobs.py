@@ -1,4 +1,7 @@
-"""The previous release and the current code finish and end each other's pause of all jobs."""
+"""The previous release and the current code finish and end each other's pause of all jobs.
+
+Release 2.1.0 stored such a pause without `delayed_from`, so the current code must also end what that release has begun.
+"""
 
 import subprocess
 import sys
@@ -16,7 +19,7 @@ from tests.support.operators.interruptions import cut_off
 from tests.support.plugins.deadlines import deadline
 from tests.support.programs import PROJECT_ROOT
 from tests.support.records.instance_info import register_instance
-from tests.support.releases import PREVIOUS_RELEASE, extract_release
+from tests.support.releases import PREVIOUS_RELEASE, RELEASE_2_1, extract_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -48,8 +51,13 @@ def store(url):
 
 
 @pytest.fixture
-def old_command(url, tmp_path):
-    root = extract_release(PREVIOUS_RELEASE, tmp_path)
+def release():
+    return PREVIOUS_RELEASE
+
+
+@pytest.fixture
+def old_command(release, url, tmp_path):
+    root = extract_release(release, tmp_path)
 
     def run(command, *words):
         arguments = [sys.executable, "-m", "leaselib", command, url, *words]
@@ -64,7 +72,8 @@ def state_of(store):
     return found and found.state, [job.name for job in jobs if job.paused]
 
 
-def test_pause_of_the_previous_release_is_complete_despite_its_exemption_and_can_be_ended(store, old_command):
+@pytest.mark.parametrize("release", [RELEASE_2_1, PREVIOUS_RELEASE])
+def test_pause_of_an_earlier_release_is_complete_despite_its_exemption_and_can_be_ended(store, old_command):
     old_command("pause", "--yes")
     old_command("resume", "sync")
     assert state_of(store) == ("paused", ["digest"])
@@ -75,7 +84,7 @@ def test_pause_of_the_previous_release_is_complete_despite_its_exemption_and_can
     assert state_of(store) == (None, [])
 
 
-def test_previous_release_ignores_the_mark_of_an_unfinished_pause_and_can_end_that(store, old_command):
+def test_previous_release_can_end_an_unfinished_pause(store, old_command):
     with cut_off(store, after_writes=2):
         store.pause()
     assert state_of(store) == ("partly paused", ["digest"])
@@ -89,21 +98,23 @@ def test_previous_release_ignores_the_mark_of_an_unfinished_pause_and_can_end_th
         (["old", "new"], "old", "new"),
         pytest.param(["old", "new"], "new", "new", marks=pytest.mark.release),
         pytest.param(["old"], "new", "new", marks=pytest.mark.release),
-        pytest.param(["new"], "old", "new", marks=pytest.mark.release),
-        pytest.param(["new"], "old", "timed", marks=pytest.mark.release),
+        pytest.param(["new"], "2.1", "new", marks=pytest.mark.release),
+        pytest.param(["new"], "2.1", "timed", marks=pytest.mark.release),
         pytest.param(["old", "new"], "new", "old", marks=pytest.mark.release),
         pytest.param(["old"], "new", "timed", marks=pytest.mark.release),
     ],
 )
 def test_instances_of_both_releases_obey_a_pause_of_either(url, tmp_path, workers, pauses, resumes):
     roots = {"old": extract_release(PREVIOUS_RELEASE, tmp_path), "new": PROJECT_ROOT}
+    if pauses == "2.1":
+        roots[pauses] = extract_release(RELEASE_2_1, tmp_path)
 
     def command(release, *words):
         arguments = [sys.executable, "-m", "leaselib", words[0], url, *words[1:]]
         subprocess.run(arguments, cwd=roots[release], check=True, capture_output=True)
 
     def outcomes():
-        return [len(store.runs(job.name)) + len(job.lost) for job in overview(store, ["billing", "digest"])]
+        return [(len(store.runs(job.name)), len(job.lost)) for job in overview(store, ["billing", "digest"])]
 
     with open_store(url) as store, ExitStack() as stack:
         start = partial(subprocess.Popen, [sys.executable, "-c", WORKER, url], stdin=subprocess.PIPE, text=True)
@@ -124,6 +135,4 @@ def test_instances_of_both_releases_obey_a_pause_of_either(url, tmp_path, worker
         if resumes != "timed":
             command(resumes, "resume")
         until(lambda: store.runs("tick")[0].slot > end + timedelta(seconds=1))
-        if resumes == "new" or (resumes == "timed" and workers == ["new"]):  # Otherwise release 2.1.0 skips the slots.
-            until(lambda: outcomes() == [1, 1])
-        assert max(outcomes()) <= 1
+        until(lambda: outcomes() == [(1, 0), (1, 0)], "both jobs have caught up")

@@ -53,6 +53,26 @@ with scheduler:
     print(json.dumps(overview(scheduler.store, [other])[0].versions[0].options), flush=True)
     sys.stdin.read()
 """
+RESULTS_PROGRAM = """
+import sys, time
+from decimal import Decimal
+from leaselib import Every, Scheduler
+
+results = {"typed": [Decimal("1.50")], "large": "x" * 60_000, "lookalike": ["leaselib:typed", "decimal", "1.5"]}
+scheduler = Scheduler(sys.argv[1], jitter=0, catch_up=0)
+
+def repeat(ctx):
+    return results[ctx.job] if sys.argv[2] == "first" else ctx.previous.result
+
+for job in results:
+    scheduler.add(repeat, Every(0.5), name=job)
+with scheduler:
+    since = scheduler.store.now()
+    for job, result in results.items():
+        while not (runs := [run for run in scheduler.store.runs(job) if run.started_at > since and run.ended_at]):
+            time.sleep(0.05)
+        assert (runs[0].status, runs[0].result) == ("success", result), runs[0]
+"""
 
 
 class Deployment:
@@ -174,6 +194,12 @@ def test_each_stored_job_runs_once_across_an_upgrade_and_a_rollback(deployment):
     with instance(deployment.old_root) as old:
         create_and_await(old)
     assert sorted(started) == sorted([*created, "left-waiting"])
+
+
+def test_results_survive_an_upgrade_and_a_rollback(deployment):
+    for root, stage in ((deployment.old_root, "first"), (PROJECT_ROOT, "upgrade"), (deployment.old_root, "rollback")):
+        command = [sys.executable, "-c", RESULTS_PROGRAM, deployment.cluster.url, stage]
+        subprocess.run(command, cwd=root, check=True, timeout=TIMEOUT_S)
 
 
 def test_each_version_reads_the_handler_options_that_the_other_reports(deployment):

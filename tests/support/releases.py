@@ -31,7 +31,8 @@ RELEASE_1_2_7 = "b97099fc"
 RELEASE_1_2_8 = "cf6fb35c"
 RELEASE_2_0 = "526ac717"
 RELEASE_2_1 = "8071f51c"
-PREVIOUS_RELEASE = RELEASE_2_1
+RELEASE_2_2 = "e7e07eed"
+PREVIOUS_RELEASE = RELEASE_2_2
 """The only release whose instances must be able to share a store with those of the current code."""
 RELEASES = (
     FIRST_RELEASE,
@@ -57,6 +58,7 @@ RELEASES = (
     RELEASE_1_2_8,
     RELEASE_2_0,
     RELEASE_2_1,
+    RELEASE_2_2,
 )
 """Every release, by the commit that the changelog names. The current code must open the data of each."""
 MOVED_IN_2_0 = [
