@@ -56,7 +56,7 @@ def test_keys_have_no_ttl(server, store):
     keys = set(server.contents())
     assert keys == {
         *(EPOCH_KEY, JOB_SET_KEY, LEASE_INDEX_KEY, runs_key("job"), runs_key("other"), slots_key("other")),
-        *(f"leaselib:default:index:{name}" for name in ("entries", "all", "code", "listed", "running", "expires")),
+        *(f"leaselib:default:index:{name}" for name in ("entries", "all", "code", "running", "expires")),
     }
     assert {server.client().ttl(key) for key in keys} == {-1}
 
