@@ -150,7 +150,7 @@ class StoredDefinition(NamedTuple):
         schedule: A `Schedule.describe()` text.
         kwargs: The handler's keyword arguments, as it receives them. `_leases.formats.argument_types` encodes them.
         options: The job options that were given. Durations are in seconds.
-        tz: The job's own time zone, if it has one that `schedule` does not name. It is new in format 12.
+        tz: The job's own time zone, if it has one that `schedule` does not name. Old data lacks it.
     """
 
     handler: str
@@ -164,7 +164,7 @@ class StoredDefinition(NamedTuple):
         return _COMPACT_JSON.encode(self.as_json())
 
     def as_json(self) -> dict[str, Any]:
-        """Return the fields to store or export. Omit an empty `tz` or `types`, which older imports refuse."""
+        """Return the fields to store or export. Omit an empty `tz` or `types`."""
         kwargs, types = split_types(self.kwargs)
         fields = {"handler": self.handler, "kwargs": kwargs, "options": self.options, "schedule": self.schedule}
         if self.tz:

@@ -40,6 +40,6 @@ def moved_time(state: JobState, definition: StoredDefinition, caller: CallingRun
     if not isinstance(wanted, At) or not early.is_from(wanted.slot_ms):
         return None
     if isinstance(current, At) and early.is_from(current.slot_ms) and current.slot_ms != early.moved_ms:
-        return None  # Release 2.1.0 has given the job its original time again, and has left the key behind.
+        return None  # Release 2.1.0 left the key behind when it gave the job its original time again.
     is_own_next_time = caller is not None and caller[0] == state.job and caller[1] < wanted.slot_ms
     return None if is_own_next_time else At._of_slot(early.moved_ms)

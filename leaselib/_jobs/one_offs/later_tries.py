@@ -131,8 +131,8 @@ def may_store(state: JobState, run: RunRecord, defined: Schedule) -> bool:
         return False
     schedule = schedule_of(state)
     has_same_time = state.facts.is_stored and isinstance(schedule, At) and schedule.slot_ms == defined.slot_ms
-    # Allow a try if the due slot is this run's own, because that slot cannot start a second run. Release 1.0 makes the
-    # slot due anew if the job is deleted during the run and put again. Later releases do not.
+    # Allow a try if the due slot is this run's own, because that slot cannot start a second run. Release 1.0 made the
+    # slot due anew if the job was deleted during the run and put again.
     return has_same_time and state.facts.due_ms in (None, run.slot_ms)
 
 

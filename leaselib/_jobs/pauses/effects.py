@@ -68,10 +68,10 @@ def delayed_from_ms(facts: JobFacts, now_ms: int, *, is_one_off: bool) -> int | 
     pause = delaying_pause(facts, now_ms, is_one_off=is_one_off)
     if facts.delay is not None:
         since_ms, from_ms = facts.delay
-        # Release 2.1.0 leaves the key behind when it ends or replaces a pause.
+        # Release 2.1.0 left the key behind when it ended or replaced a pause.
         if is_one_off or facts.delayed_until_ms >= since_ms or (pause is not None and pause.since_ms == since_ms):
             return from_ms
-    # A pause that has run out under release 2.1.0 has skipped its slots for good.
+    # A pause that ran out under release 2.1.0 has skipped its slots for good.
     return pause.since_ms - UNSAVED_DELAY_MS if pause is not None and pause.is_active(now_ms) else None
 
 
