@@ -88,6 +88,19 @@ def test_handler_exception_is_recorded_on_the_span(scheduler, exporter, error_cl
     assert event.attributes["exception.message"] == "out of stock"
 
 
+def test_span_has_no_secret_of_an_exception(scheduler, exporter):
+    secret = "Zq7"
+
+    @scheduler.every(days=1)
+    def order():
+        raise ValueError(f"Key (token)=({secret}) already exists.") from OSError(f"redis://app:{secret}@cache")
+
+    scheduler.run_now("order")
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert attempt.events[0].attributes["exception.message"] == "Key (token)=(***) already exists."
+    assert secret not in attempt.to_json()
+
+
 def test_hand_over_is_not_an_error(scheduler, exporter):
     started = threading.Event()
 

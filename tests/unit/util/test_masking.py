@@ -2,13 +2,15 @@
 
 import random
 import re
+import time
 from collections import Counter
 
 import pytest
 import sqlalchemy
 
 from leaselib._jobs.wording.exception_text import capture_failure
-from leaselib._util.masking import mask_secrets
+from leaselib._util.masking import SEARCHED_LENGTH, mask_secrets
+from tests.support.plugins.deadlines import deadline
 
 SECRET = "Zq7"
 LOCATIONS = ("db/shop", "db:5432/shop", "db:5432", "[::1]:5432/shop", "app@db:5432/shop", "app:{other}@db:5432/shop")
@@ -97,6 +99,10 @@ def test_text_around_a_secret_stays(text, shown):
         "has_password=True\nsecond line",
         "sftp://files.example.com:22/orders/ann@example.com.csv does not exist",
         "ftps://10.0.0.7:990/ann@example.com",
+        'syntax error at or near "FORM"\nLINE 1: SELECT $1, a2 FORM t\n                      ^',
+        "CONTEXT:  SQL statement \"SELECT 1 / a\"\nPL/pgSQL function f() line 3\nKeyError: 'id'",
+        'invalid value "fast" for flag -n',
+        'port out of range: "70000", or invalid host value: "a b"',
     ],
 )
 def test_text_without_a_secret_stays(text):
@@ -154,7 +160,60 @@ def test_values_of_a_failed_sql_statement_are_not_stored(rows, columns, form):
         ("Key (lower(mail))=(a (b)) already exists.\nNext", "Key (lower(mail))=(***) already exists.\nNext"),
         ('Key (code)=(a1) is not present in table "codes".', 'Key (code)=(***) is not present in table "codes".'),
         ("DETAIL:  Failing row contains (1, cut off", "DETAIL:  Failing row contains (***"),
+        ("LINE 2: a', b\n           ^\nHINT:  Add a cast.", "LINE 2: ***\nHINT:  Add a cast."),
+        ('date/time field value out of range: "a" b, cut off', 'date/time field value out of range: "***'),
+        (
+            'malformed array literal: "a"\nTraceback (most recent call last):\n    raise ValueError("b")',
+            'malformed array literal: "***"\nTraceback (most recent call last):\n    raise ValueError("b")',
+        ),
+        (
+            "CONTEXT:  unnamed portal parameter $1 = 'a'\n\nThe above exception was the direct cause of 'b'",
+            "CONTEXT:  unnamed portal parameter $1 = ***\n\nThe above exception was the direct cause of 'b'",
+        ),
     ],
 )
 def test_only_the_values_of_a_database_error_are_masked(text, masked):
     assert mask_secrets(text) == mask_secrets(masked) == masked
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "DETAIL:  Key (a)=({0}) conflicts with existing key (a)=({0}).",
+        "DETAIL:  Key (a, b)=(1, {0}) is duplicated.",
+        'DETAIL:  Failing row contains (1, {0}, null).\nCONTEXT:  COPY t, line 1: "{0}"',
+        'invalid input syntax for type uuid: "{0}"\nHINT:  Try again.',
+    ],
+)
+def test_no_part_of_a_databases_value_is_visible(form):
+    rng = random.Random(form)
+    for _ in range(200):
+        value = make_secret(rng, [*"\"'()\n\\ ", '"\n', ").\n", "\n\n", "')", ") already exists.", "***"])
+        masked = mask_secrets(form.format(value))
+        assert SECRET not in masked + mask_secrets(repr(ValueError(form.format(value))))
+        assert mask_secrets(masked) == masked
+
+
+PIECES_OF_ERRORS = (
+    *("Key (", "Key (a)=(", "Failing row contains (", "failing row contains (", ").", ") is ", ") already exists"),
+    *('invalid input syntax for type a: "', "invalid input value for ", 'invalid value "', "at or near \"'", "COPY "),
+    *("DETAIL: ", 'DETAIL:  Token "', "DETAIL:  Expected ", "QUERY:  ", "parameter $1 = ", "LINE 1: ", "LINE "),
+    *("JSON data, line 1: ", "[parameters: ", "***", "\n", "\n  | ", '"', "'", " ", "1", "A", "^"),
+)
+
+
+def masking_time(text):
+    began = time.thread_time()
+    mask_secrets(f"{text}\n' \" (: ")  # The end makes each pattern search the text.
+    return time.thread_time() - began
+
+
+@pytest.mark.slow
+def test_masking_of_database_errors_takes_linear_time():
+    rng = random.Random(1)
+    mixtures = ["".join(rng.choices(PIECES_OF_ERRORS, k=rng.randint(2, 4))) for _ in range(60)]
+    for unit in (*PIECES_OF_ERRORS, *mixtures):
+        start, count = rng.choice(PIECES_OF_ERRORS), SEARCHED_LENGTH // 16 // len(unit)
+        short, long = (masking_time(start + unit * count * factor) for factor in (1, 8))
+        with deadline():
+            assert long < 24 * short + 0.01, (start, unit)  # Quadratic time would be 64 times as long.
