@@ -4,15 +4,16 @@ import json
 import re
 import ssl
 import threading
+from contextlib import closing
 
 import pytest
 
-from leaselib import At, RedisStore, Scheduler, StoreError
+from leaselib import At, RedisStore, Scheduler, StoreError, open_store
 from leaselib.cli import main
 from leaselib.stores import ERROR, OK, WARNING
 from leaselib.stores.redis._errors import ACL_RULES
 from leaselib.stores.redis._indexes import other_scheme
-from tests.support.servers.redis_servers import RedisCluster, RedisServer
+from tests.support.servers.redis_servers import RedisCluster, RedisServer, replica_of
 from tests.support.servers.redis_stand_ins import (
     ARRAYS_LOSE_NULLS,
     NULL_IS_NIL,
@@ -153,6 +154,20 @@ def test_advice_does_not_need_a_blocked_command(start_service, check):
         advice = check(server.url())["persistence"]
     assert "add a replica" in advice
     assert "CONFIG SET" not in advice
+
+
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_start_advises_a_replica_until_one_is_connected(start_service, scheme):
+    def problems():
+        with closing(open_store(f"{scheme}://127.0.0.1:{server.port}")) as store:
+            store.ping()
+            return [problem.advice for problem in store._check_at_start(10)]
+
+    with start_service({"appendonly": "no"}) as server:
+        (advice,) = problems()
+        assert "On a managed service, add a replica" in advice
+        with replica_of(server):
+            assert problems() == []
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
