@@ -192,6 +192,26 @@ def test_backlog_behind_stuck_runs_falls_behind():
         assert instance.coordinator.instance.report().limits["mail"].falls_behind == falls_behind
 
 
+@pytest.mark.parametrize(
+    ("limits", "least_ms", "most_ms"),
+    [({"per_second": 14}, 8_000, 11_300), ({"concurrency": 2}, 25_000, 40_000)],
+    ids=["rate", "concurrency"],
+)
+def test_standstill_after_a_crash_is_as_long_as_the_manual_says(limits, least_ms, most_ms):
+    site = LimitedSite(duration_ms=lambda: 400, **limits)
+    for _ in range(2):
+        site.add_instance(workers=8, lease=30, heartbeat=5)
+    site.advance(3_000)
+    site.enqueue(60)
+    site.advance(3_000)
+    site.crash(site.calls[-1].instance)
+    calls = len(site.calls)
+    site.advance(least_ms)
+    assert len(site.calls) == calls
+    site.advance(most_ms - least_ms)
+    assert len(site.calls) > calls
+
+
 def test_dead_run_that_nobody_takes_over_frees_its_place():
     site = site_with(instances=0, concurrency=1, duration_ms=lambda: 1_000)
     old = site.add_instance(function=lambda language: None)

@@ -30,6 +30,17 @@ from tests.support.waiting import until
         (" 1,000 / Day\n", 1000, 86400),
         ("14\xa0per second", 14, 1),
         ("3 per 5 minutes", 3, 300),
+        ("0.125/s", 0.125, 1),
+        ("0,125/s", 0.125, 1),
+        ("1,5/s", 1.5, 1),
+        ("1_000/h", 1000, 3600),
+        ("1,000,000/w", 1e6, 604800),
+        (f"{14 * 0.8}/s", 14 * 0.8, 1),
+        (f"{9 / 8}/s", 9 / 8, 1),
+        (f"{1 / 86400}/s", 1 / 86400, 1),
+        ("1/1.5s", 1, 1.5),
+        ("5/1h30min", 5, 5400),
+        (f"5/{timedelta(minutes=2)}", 5, 120),
     ],
 )
 def test_rate_is_read_as_people_type_it(rate, count, period_s):
@@ -48,18 +59,32 @@ def test_rate_is_read_as_people_type_it(rate, count, period_s):
         "-1/s",
         "/s",
         "14/",
-        "1.000/h",
-        "1,5/s",
-        "10/M",
+        "nan/s",
         "1/ms",
         "1/0s",
-        "1/month",
         "9" * 10**6,
     ],
     ids=lambda rate: repr(rate)[:20],
 )
 def test_other_rates_are_refused_with_examples(rate):
     with pytest.raises(ConfigurationError, match="Example: rate='14/s'"):
+        Scheduler("memory://").handler(rate=rate)
+
+
+@pytest.mark.parametrize(
+    ("rate", "cause"),
+    [
+        ("1.000/h", "write 1000 or 1."),
+        ("2.500/h", "write 2500 or 2.5."),
+        ("10/M", "minutes or months"),
+        ("1000/month", "use days or weeks"),
+        ("10/fortnight", "'fortnight' is unknown"),
+        ("1e999/s", "1,000,000,000 starts"),
+        ("1e-300/s", "100 years"),
+    ],
+)
+def test_rate_that_seems_valid_is_refused_with_the_cause(rate, cause):
+    with pytest.raises(ConfigurationError, match=cause):
         Scheduler("memory://").handler(rate=rate)
 
 
@@ -132,6 +157,22 @@ def test_backlog_that_grows_in_batches_is_reported():
             site.enqueue(4)
             simulation.advance(minutes=11)
         assert "does not drain" in " ".join(site.alerts)
+
+
+@pytest.mark.parametrize(("rate", "jobs_a_minute"), [("1/min", 3), ("1/12min", 1)])
+def test_backlog_is_overdue_only_until_it_falls(rate, jobs_a_minute):
+    site = Site(rate)
+    with Simulation(site.scheduler) as simulation:
+        for _ in range(22):
+            *_, last = site.enqueue(jobs_a_minute)
+            simulation.advance(minutes=1)
+        simulation.advance(minutes=2)
+        assert "does not drain" in site.scheduler.view(last).overdue_cause
+        simulation.advance(minutes=13)
+        for _ in range(4):
+            simulation.advance(minutes=5)
+            job = site.scheduler.view(last)
+            assert (job.last, job.overdue) == (None, None)
 
 
 def test_eager_simulation_does_not_wait_for_the_rate():

@@ -57,7 +57,8 @@ class Backlog(NamedTuple):
 
     def falls_behind(self, gap_ms: float) -> bool:
         """Return whether jobs keep arriving faster than they start, or hardly start at all."""
-        return self.peaks >= GROWING_PEAKS or self.at_ms - self.shrunk_ms >= STALLED_MS + gap_ms
+        keeps_growing = self.peaks >= GROWING_PEAKS and self.size == self.largest
+        return keeps_growing or self.at_ms - self.shrunk_ms >= STALLED_MS + gap_ms
 
     def with_sample(self, at_ms: int, size: int, max_age_ms: int) -> Backlog:
         """Return the next state. A previous sample that is older than `max_age_ms` belongs to an earlier backlog."""
