@@ -32,11 +32,12 @@ def test_timed_pause_prints_local_and_utc_end(cli, db):
 
 
 def test_pause_and_resume_default_to_all_jobs(cli, db):
-    assert cli("pause", db.url) == (0, "No job is waiting to run. New jobs are paused.\n", "")
+    new_jobs = "New jobs are paused, including those that your application enqueues.\n"
+    assert cli("pause", db.url) == (0, new_jobs, "")
     assert cli("resume", db.url) == (0, "Ended the pause of all jobs.\n", "")
     db.add_run("a")
     db.add_run("b\u202e")
-    assert cli("pause", db.url).out == "Paused a.\nPaused b\\u202e.\n"
+    assert cli("pause", db.url).out == f"Paused a.\nPaused b\\u202e.\n{new_jobs}"
     assert cli("pause", db.url, "--json").json()["until"] is None
     assert len(cli("resume", db.url, "--json").json()["resumed"]) == 2
     assert cli("resume", db.url) == (0, "No jobs are paused.\n", "")
