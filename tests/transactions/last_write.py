@@ -14,6 +14,7 @@ import pytest
 import sqlalchemy.exc
 
 from leaselib import At, Scheduler, StoreError
+from tests.support.waiting import until
 from tests.transactions.sites import open_site
 
 NOW = datetime.now(UTC).replace(microsecond=0)
@@ -156,6 +157,42 @@ def test_deferred_constraint_raises_the_hosts_own_error(site, scheduler, admin):
         site.execute("INSERT INTO lines VALUES (404)")
         scheduler.put_job("mail:1", "mail", day(1))
     assert list(scheduler.find_jobs()) == []
+
+
+def test_deferred_trigger_can_insert_a_child_before_its_parent(site, scheduler, admin):
+    admin.execute("""
+        CREATE TABLE payments (id integer);
+        CREATE TABLE parents (id integer PRIMARY KEY);
+        CREATE TABLE children (id integer REFERENCES parents DEFERRABLE INITIALLY DEFERRED);
+        CREATE FUNCTION book() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN INSERT INTO children VALUES (NEW.id); INSERT INTO parents VALUES (NEW.id); RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER book AFTER INSERT ON payments INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION book()""")
+    at_commit = []
+    with site.transaction(on_commit=lambda: at_commit.extend(job.name for job in scheduler.store.find_jobs())):
+        site.execute("INSERT INTO payments VALUES (7)")
+        scheduler.put_job("mail:1", "mail", day(1))
+    assert (at_commit, admin.execute("SELECT * FROM children").fetchall()) == (["mail:1"], [(7,)])
+
+
+def test_deferred_foreign_key_waits_for_its_row_before_any_job_is_locked(site, scheduler, admin):
+    admin.execute("""
+        CREATE TABLE shops AS SELECT 1 AS id; ALTER TABLE shops ADD PRIMARY KEY (id);
+        CREATE TABLE sales (id integer REFERENCES shops DEFERRABLE INITIALLY DEFERRED)""")
+
+    def sell(_number):
+        with site.transaction():
+            site.execute("INSERT INTO sales VALUES (1)")
+            scheduler.put_job("report", "mail", day(2))
+
+    with ThreadPoolExecutor(1) as pool:
+        with site.transaction():
+            site.execute("SELECT id FROM shops FOR UPDATE")
+            sale = pool.submit(in_threads, site, sell, 1)
+            until(lambda: admin.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchall(), "the sale to wait")
+            scheduler.put_job("report", "mail", day(1))
+        sale.result()
+    assert scheduler.get_job("report").schedule == day(2)
 
 
 def test_write_waits_for_a_locked_job_only_until_the_timeout(site, scheduler):

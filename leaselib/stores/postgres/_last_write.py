@@ -12,7 +12,8 @@ from leaselib.stores.postgres._config import PostgresConfig
 _SERIALIZATION_FAILURE = "40001"
 
 # Every transaction locks its jobs after its own rows, and in the order of their names, so two cannot deadlock here.
-# Deferred foreign keys lock rows too, so they are checked first.
+# Deferred foreign keys lock rows too, so they are checked first. If that check fails, it is undone and left to COMMIT,
+# which can still succeed: a deferred trigger may insert a child before its parent only while constraints are deferred.
 #
 # A job without a row is locked by inserting one. Others wait for that insertion even if the row is deleted again.
 # The INSERT also fails if a row is newer than the snapshot of a transaction at REPEATABLE READ.
@@ -20,7 +21,7 @@ _SERIALIZATION_FAILURE = "40001"
 # At SERIALIZABLE, nothing is locked. Reading jobs there would make unrelated transactions fail, because PostgreSQL
 # tracks reads by the page of an index.
 _LOCK = sql.SQL("""
-    SET CONSTRAINTS ALL IMMEDIATE;
+    DO 'BEGIN SET CONSTRAINTS ALL IMMEDIATE; EXCEPTION WHEN OTHERS THEN NULL; END';
     SELECT pg_catalog.set_config('lock_timeout', {timeout_ms}, true)
     WHERE pg_catalog.current_setting('lock_timeout') = '0';
     SAVEPOINT leaselib_lock;
@@ -54,10 +55,7 @@ def lock_jobs(config: PostgresConfig, connection: Any, names: Collection[str], t
     except Exception as error:
         if getattr(getattr(error, "diag", None), "sqlstate", None) != _SERIALIZATION_FAILURE:
             raise
-        try:
-            _execute_script(connection, _UNDO_LOCK)
-        except Exception:  # noqa: BLE001  There is no savepoint, so the application's own constraint has failed.
-            raise error from None
+        _execute_script(connection, _UNDO_LOCK)
         return False
 
 
