@@ -52,7 +52,7 @@ class DjangoSite(Site):
         database = {"ENGINE": "django.db.backends.sqlite3", "NAME": url.database}
         if url.host:
             database = {"ENGINE": "django.db.backends.postgresql", "NAME": url.database, "USER": url.username}
-            database.update(HOST=url.host, PORT=url.port)
+            database.update(HOST=url.host, PORT=url.port, ENGINE=os.environ.get("SHOP_ENGINE", database["ENGINE"]))
         settings.configure(DATABASES={"default": database})
         django.setup()
 

@@ -36,6 +36,8 @@ def project(tmp_path, setup):
             )
             driver = "psycopg2" if kind == "psycopg2" else "psycopg"
             database = store = f"postgresql+{driver}://postgres@127.0.0.1:{port}/postgres"
+        if kind == "pool":  # Its connections are proxies.
+            project.environment["SHOP_ENGINE"] = "dj_db_conn_pool.backends.postgresql"
         project.environment.update(SHOP_HOST=host, SHOP_DATABASE=database, SHOP_STORE=store)
         yield project
 
@@ -57,7 +59,7 @@ def test_pairs_of_calls(project, subtests):
     run(subtests, project, "rule_table.py")
 
 
-@pytest.mark.parametrize("setup", release_except(ON_POSTGRESQL, "django-postgres", "flask-psycopg2"))
+@pytest.mark.parametrize("setup", release_except([*ON_POSTGRESQL, "django-pool"], "django-postgres", "flask-psycopg2"))
 def test_last_write(project, subtests):
     run(subtests, project, "last_write.py")
     assert "s3cret" not in (project.server.folder / "postgres.log").read_text()

@@ -63,7 +63,8 @@ class Endings:
         try:
             with self._connection.wrap_database_errors:
                 for database, connection in self._transaction.connections():
-                    if (committing := Committing(connection.connection)).is_aborted:
+                    inner = connection.connection  # A backend with SQLAlchemy's pool has a proxy here.
+                    if (committing := Committing(getattr(inner, "driver_connection", inner))).is_aborted:
                         self._report(self._remove_callbacks(0), "The failure of a statement in", _log.warning)
                     else:
                         self._observer.before_commit(self._transaction, database, committing)
