@@ -1,11 +1,17 @@
 """Run the table of the rule, and the tests of the last write, in each setup of a site."""
 
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy import make_url
 
+from leaselib import open_store
+from leaselib._monitoring.reports.display import FINDING_LABELS
+from leaselib.cli._application_database import check_transactions
 from tests.support.hosts.web import Project
 from tests.support.plugins import nested
 from tests.support.plugins.tiers import release_except
@@ -87,3 +93,32 @@ def test_check_says_whether_jobs_commit_with_the_rows(project, setup):
         assert "Switching stores" in lines[lines.index(line) + 1]
     else:
         assert re.match(r"ok .* jobs commit with the application's rows", line)
+
+
+@pytest.mark.parametrize("setup", ["django-postgres"])
+def test_check_warns_if_django_gets_serializable_from_its_role(project):
+    project.write("check.py", CHECK)
+    project.server.sql("ALTER ROLE postgres SET default_transaction_isolation = serializable")
+    assert re.search(r"warning +transactions +at SERIALIZABLE, only enqueue", project.run("check.py"))
+
+
+FLASK_OPTIONS = [
+    ({"engine_options": {"isolation_level": "REPEATABLE READ"}}, "ok: jobs commit with"),
+    ({"engine_options": {"isolation_level": "SERIALIZABLE"}}, "warning: at SERIALIZABLE"),
+    ({"engine_options": {"execution_options": {"isolation_level": "SERIALIZABLE"}}}, "warning: at SERIALIZABLE"),
+    ({"engine_options": {"isolation_level": "AUTOCOMMIT"}}, "warning: the engine has the isolation level AUTOCOMMIT"),
+    ({"session_options": {"twophase": True}}, "warning: db.session has twophase=True"),
+    ({"engine_options": {"connect_args": {"options": "-c unknown=1"}}}, "warning: the application's connection"),
+]
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+@pytest.mark.parametrize(("options", "expected"), FLASK_OPTIONS)
+def test_check_reads_how_the_flask_session_commits(driver, options, expected):
+    app, url = Flask(__name__), postgres_servers.session_url()
+    app.config["SQLALCHEMY_DATABASE_URI"] = make_url(url).set(drivername=f"postgresql+{driver}")
+    db = SQLAlchemy(app, **options)
+    with closing(open_store(url)) as store, app.app_context():
+        finding = check_transactions(store._bind(), is_application_store=True)
+        db.engine.dispose()
+    assert f"{FINDING_LABELS[finding.level]}: {finding.found}".startswith(expected)

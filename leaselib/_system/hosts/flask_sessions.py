@@ -223,6 +223,15 @@ def databases() -> dict[str, Database]:
     return {} if db is None else {key or "": describe_database(each.engine) for key, each in db.engines.items()}
 
 
+def commit_mode() -> str:
+    """Return how `db.session` commits on PostgreSQL: `two-phase`, `autocommit`, or its isolation level."""
+    db: Any = _current_extension()
+    if db.session().twophase:
+        return "two-phase"
+    with db.engine.connect() as connection:
+        return "autocommit" if connection.connection.autocommit else str(connection.get_isolation_level()).lower()
+
+
 def _current_extension() -> Any | None:
     if not watch() or not (flask := sys.modules["flask"]).has_app_context():
         return None

@@ -79,6 +79,13 @@ def default_database() -> Database | None:
     return describe_database(import_module("django.db").connections["default"]) if uses_django() else None
 
 
+def commit_mode() -> str:
+    """Return the isolation level of `atomic()` in the default database, which must be PostgreSQL."""
+    with import_module("django.db.transaction").atomic(), import_module("django.db").connection.cursor() as cursor:
+        cursor.execute("SHOW transaction_isolation")
+        return str(cursor.fetchone()[0])
+
+
 def check_alias(using: object) -> str:
     """Return the alias of one of the project's databases, or raise ConfigurationError."""
     if not uses_django():
