@@ -255,14 +255,18 @@ ON_POSTGRESQL = {
     "SELECT nextval('numbers')": False,
     "DELETE FROM orders WHERE id = 404": False,
     "WITH one AS (SELECT 'update it') SELECT * FROM one": False,
-    "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404": False,
-    "SAVEPOINT own | SELECT new_order() | ROLLBACK TO own | DELETE FROM orders WHERE id = 404": False,
-    "INSERT INTO orders VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 1 WHERE false": False,
+    "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404": True,
+    "SAVEPOINT own | SELECT new_order() | ROLLBACK TO own | DELETE FROM orders WHERE id = 404": True,
+    "INSERT INTO orders VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 1 WHERE false": True,
     "DELETE FROM orders WHERE id = 404 | CALL place_order()": True,
     "DELETE FROM orders WHERE id = 404 | SELECT new_order()": True,
     "SELECT new_order() | DELETE FROM orders WHERE id = 404": True,
     "DELETE FROM orders WHERE id = 404 | TRUNCATE orders": True,
     "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404 | CALL place_order()": True,
+    "INSERT INTO orders VALUES (1) ON CONFLICT DO NOTHING": False,
+    "INSERT INTO orders VALUES (1) ON CONFLICT DO NOTHING | SELECT new_order()": True,
+    "SELECT * FROM orders FOR UPDATE | DELETE FROM orders WHERE id = 404 | SELECT new_order()": True,
+    "SELECT nextval('numbers') | DELETE FROM orders WHERE id = 404 | TRUNCATE orders": True,
     "SAVEPOINT own; SELECT new_order(); ROLLBACK TO own": False,
 }
 
@@ -623,6 +627,53 @@ def test_call_does_not_wait_for_the_lock_of_its_own_session_on_a_shared_file(cal
         site.db.session.commit()
         assert [job.handler for job in scheduler.store.find_jobs()] == ["mail"]
         site.db.engine.dispose()
+
+
+def refuse_an_insert(site):
+    with suppress(IntegrityError), site.db.session.begin_nested():
+        site.execute("INSERT INTO 'order' (id) VALUES (1), (1)")
+
+
+def read_in(begin, site):
+    event.listen(site.db.engine, "begin", lambda connection: connection.exec_driver_sql(begin))
+    site.db.session.get(site.Order, 1)
+
+
+LOCKS = {
+    "refused insert": refuse_an_insert,
+    "statement": lambda site: site.execute("BEGIN IMMEDIATE"),
+    "listener": partial(read_in, "BEGIN IMMEDIATE"),
+    "exclusive": partial(read_in, "BEGIN EXCLUSIVE"),
+    "new table": lambda site: (site.execute("BEGIN"), site.execute("CREATE TABLE notes (id)")),
+    "none": partial(read_in, "BEGIN"),
+}
+
+
+@pytest.mark.parametrize("call", ["enqueue", "put_job"])
+@pytest.mark.parametrize("lock", LOCKS)
+@pytest.mark.parametrize("file", ["app.db", "jobs.db"])
+def test_session_without_changes_is_followed_only_while_it_locks_the_stores_file(call, lock, file, tmp_path):
+    site = Site("plain scheduler", f"sqlite:///{tmp_path}/app.db")
+    site.scheduler = Scheduler(f"sqlite:///{tmp_path}/{file}")
+    with closing(site.scheduler.store), site.app.app_context():
+        site.db.create_all()
+        site.scheduler.store.ping()
+        LOCKS[lock](site)
+        create_job(site.scheduler, call)
+        before_commit = site.stored()
+        site.db.session.commit()
+        site.db.engine.dispose()
+        assert before_commit == ([] if file == "app.db" and lock != "none" else ["mail"])
+        assert site.stored() == ["mail"]
+
+
+def test_transaction_that_began_unwatched_is_followed_without_the_newest_names_of_sqlalchemy(site, monkeypatch):
+    monkeypatch.delattr("sqlalchemy.orm.SessionTransaction.connections", raising=False)
+    site.execute()
+    site.db.session.info.pop(flask_sessions._KEY)
+    site.scheduler.enqueue("mail")
+    site.db.session.rollback()
+    assert site.stored() == []
 
 
 @pytest.mark.parametrize("join", ["connection", "pause", "pause in the block"])

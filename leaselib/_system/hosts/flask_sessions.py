@@ -78,11 +78,15 @@ class SessionTransaction:
         """Return whether a job's change must wait for the commit."""
         if self._is_decided or self._process_id != os.getpid():
             return False
-        if self._entries or self._is_explicit or self._savepoints or session.new or session.deleted:
+        if self._is_explicit or self._savepoints or self.has_changes(session):
             return True
-        for connection, writes in self._writes.items():
-            if has_store and writes.holds_sqlite_lock() and has_store(describe_database(connection.engine)):
-                return True  # Nothing else can write to the store until this transaction ends.
+        # While the session has the write lock of the store's SQLite file, nothing else can write to the store.
+        return has_store is not None and any(each.holds_sqlite_lock(has_store) for each in self._writes.values())
+
+    def has_changes(self, session: Any) -> bool:
+        """Return whether a commit would save rows or jobs."""
+        if self._entries or session.new or session.deleted:
+            return True
         return self._assignments.have_changes(session) or any(each.exist() for each in self._writes.values())
 
     # The events of the session and of its connections
@@ -253,7 +257,8 @@ def _transaction_of(session: Any) -> SessionTransaction:
         if savepoint := session.get_nested_transaction():
             transaction.begin_savepoint(savepoint)
         with best_effort(*_FOLLOWING):
-            for connection in session.get_transaction().connections:
+            # The public `connections` needs SQLAlchemy 2.1.7.
+            for connection, *_ in session.get_transaction()._connections.values():
                 transaction.watch_connection(connection).allow_for_earlier_writes()
     return transaction
 

@@ -7,6 +7,8 @@ text of their statements.
 
 import operator
 import re
+from collections.abc import Callable
+from contextlib import closing, suppress
 from importlib import import_module
 from typing import Any
 
@@ -28,9 +30,6 @@ _HAS_WRITE_LOCK = """
         WHERE l.pid = pg_catalog.pg_backend_pid() AND c.relkind IN ('r', 'p', 'f')
             AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock'))
 """
-# An UPDATE of no row takes such a lock without writing. These statements can get an ID without writing. If a
-# transaction has run both kinds, its ID and its locks no longer prove a write.
-_TAKES_ID = re.compile(r"FOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)|ROLLBACK\s+TO|ON\s+CONFLICT|nextval", re.IGNORECASE)
 
 
 def _known_driver(dialect: Any) -> str:
@@ -46,6 +45,23 @@ def describe_database(engine: Any) -> Database:
     return Database(driver, engine.dialect.create_connect_args(engine.url)[1] if driver else {})
 
 
+def _is_writer(connection: Any) -> bool:
+    """Return whether a SQLite connection has the write lock, without taking it.
+
+    Python lacks `sqlite3_txn_state`. But SQLite refuses to back up such a connection, so try that with one page.
+    """
+    sqlite3 = import_module("sqlite3")
+    statuses = []
+
+    def stop(status: int, *_pages: int) -> None:
+        statuses.append(status)
+        raise InterruptedError
+
+    with closing(sqlite3.connect(":memory:")) as target, suppress(InterruptedError):
+        connection.backup(target, pages=1, progress=stop)
+    return statuses[0] in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
+
+
 class Writes:
     """Watches one connection from the start of a transaction."""
 
@@ -54,10 +70,8 @@ class Writes:
         self._driver = _known_driver(connection.dialect)
         self._driver_connection = connection.connection.driver_connection
         self._writing_statements = 0
-        self._has_tried_to_write = False
         # PostgreSQL's locks prove a write only if nothing else explains them, such as a test's enclosing transaction.
         self._may_ask = self._is_postgresql() and self._status() != _IN_TRANSACTION
-        self._has_lock_without_write = self._may_have_id_without_write = False
         self._answer: bool | None = None  # It holds until the next statement.
         self._discarded = self._count()  # What `_count` has from earlier transactions and rolled-back savepoints.
 
@@ -72,20 +86,17 @@ class Writes:
         self._answer = None
         if self._is_postgresql():
             is_write = (cursor.statusmessage or "").startswith(_WRITING_COMMANDS)
-            self._has_lock_without_write |= is_write and cursor.rowcount == 0
-            self._may_have_id_without_write |= _TAKES_ID.search(str(statement)) is not None
-            if self._has_lock_without_write and self._may_have_id_without_write:
-                self._may_ask = False
             is_write |= cursor.statusmessage == "CALL" and not self._may_ask
         else:
             is_write = _WRITING_STATEMENT.match(str(statement)) is not None
-        self._has_tried_to_write |= is_write
         self._writing_statements += is_write and cursor.rowcount != 0
 
-    def holds_sqlite_lock(self) -> bool:
-        """Return whether it has taken SQLite's write lock, as even an UPDATE of no row does."""
-        is_sqlite = self._driver == "sqlite3" and not self.connection.invalidated
-        return is_sqlite and self._has_tried_to_write and bool(self._driver_connection.in_transaction)
+    def holds_sqlite_lock(self, has_store: Callable[[Database], bool]) -> bool:
+        """Return whether it has the write lock of the store's file, as after BEGIN IMMEDIATE or a refused INSERT."""
+        is_open = (
+            self._driver == "sqlite3" and not self.connection.invalidated and self._driver_connection.in_transaction
+        )
+        return is_open and has_store(describe_database(self.connection.engine)) and _is_writer(self._driver_connection)
 
     def pending(self) -> int:
         """Return a number that grows with the transaction's known writes, and is 0 if there are none."""
