@@ -21,7 +21,7 @@ names, so look here when one of those packages has a new release.
 | `django.connections`, `django.async_orm` | | a thread's connections; asgiref's executor |
 | `django.reset`, `django.wrappers` | | `create_connection`; the state of a third-party backend's connection |
 | `flask_commands` | the `flask` command | |
-| `flask_sessions`, `sqlalchemy_writes` | the changes, commits and rollbacks of `db.session` | |
+| `flask_sessions`, `sqlalchemy_writes` | the changes, commits and rollbacks of `db.session`; commits in a teardown | |
 | `web_requests` | the end of a Django or Flask request | |
 | `sqlalchemy_pools` | the size of Flask-SQLAlchemy's pools | |
 | `flask_contexts` | | the teardown of the contexts of a handler or listener |

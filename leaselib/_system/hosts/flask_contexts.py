@@ -1,53 +1,90 @@
 """Tear down the Flask contexts of a handler or listener: those around its call, and those that it leaves pushed.
 
-A teardown that raises is only logged. The call has ended by then, so failing it would repeat work that is done, or hide
-the call's own error. A database restart is enough, because Flask-SQLAlchemy's teardown rolls back even a read.
+If a teardown fails to commit changes, the call's work is not done, so that error becomes the call's. Any other error is
+only logged, because failing the call would repeat work that is done, or hide the call's own error. A database restart
+is enough for such an error, because Flask-SQLAlchemy's teardown rolls back even a read.
 
 Flask-SQLAlchemy finds its session by the `id()` of the application context. Without a complete teardown, a later
 context at the same address would inherit the session, with its uncommitted rows.
 """
 
+import re
 import sys
 from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from contextvars import Context, copy_context
 from functools import partial
+from traceback import extract_tb, walk_tb
 from typing import Any
 
+from leaselib._system.hosts import flask_sessions
 from leaselib._system.hosts.internals import best_effort
 from leaselib._util.logs import get_logger
-from leaselib._util.observers import Observation, observer
+from leaselib.errors import StoreError
+
+_COMMIT = re.compile(r"""\.commit\(|["']COMMIT\b""", re.IGNORECASE)
 
 _log = get_logger("leaselib.engine")
 
 
 def guard_if_flask_context(manager: AbstractContextManager[object]) -> AbstractContextManager[object]:
-    """Apply `guard_teardown` to a context of Flask that the option `around` has created. Return others as they are.
+    """Apply `GuardedContext` to a context of Flask that the option `around` has created. Return others as they are.
 
     Any other manager may commit the handler's work on exit, so its errors must fail the run. So may a subclass.
     """
-    return guard_teardown(manager) if type(manager).__module__ == "flask.ctx" else manager
+    return GuardedContext(manager) if type(manager).__module__ == "flask.ctx" else manager
 
 
-@observer
-def guard_teardown(context: AbstractContextManager[object]) -> Observation:
-    """Enter a Flask context for the block, and only log an error of its teardown."""
-    context.__enter__()
-    error = yield
-    details = (None, None, None) if error is None else (type(error), error, error.__traceback__)
-    _tear_down(partial(context.__exit__, *details))
+class GuardedContext:
+    """Enters a Flask context for a block, and only logs an error of its teardown, unless that is a failed commit."""
+
+    def __init__(self, context: AbstractContextManager[object]) -> None:
+        self._context = context
+
+    def __enter__(self) -> None:
+        flask_sessions.watch_any_session()
+        self._context.__enter__()
+
+    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None:
+        if (failure := _tear_down(partial(self._context.__exit__, kind, error, traceback), error)) is not None:
+            raise failure
 
 
-def _tear_down(pop: Callable[[], object]) -> None:
-    """Pop the current context. If that raises, log the error and discard the context's session."""
+def _tear_down(pop: Callable[[], object], call_error: BaseException | None) -> Exception | None:
+    """Pop the current context. Return the teardown's error if it must fail the call, and otherwise log it."""
     while_pushed = copy_context()
-    try:
-        pop()
-    except Exception:  # noqa: BLE001
-        _log.exception(
-            "Could not tear down the Flask context of a job, listener or alert function. The call's outcome stands."
-        )
-        while_pushed.run(_discard_session)
+    with flask_sessions.recording_commits() as commits:
+        try:
+            pop()
+        except Exception as error:  # noqa: BLE001
+            is_failure = call_error is None and (any(commits.values()) or _is_from_other_commit(error, bool(commits)))
+            for session, _ in commits:  # After a failed commit, a `scoped_session` would fail its thread's next job.
+                with suppress(Exception), closing(session):
+                    session.rollback()  # After a refused COMMIT, `close` alone leaves SQLite's transaction open.
+            while_pushed.run(_discard_session)
+            if is_failure:
+                return error
+            _log.exception(
+                "Could not tear down the Flask context of a job, listener or alert function. The call's outcome stands."
+            )
+    return None
+
+
+def _is_from_other_commit(error: BaseException | None, has_session_events: bool) -> bool:
+    """Return whether an error comes from, or follows, a failed `commit()` that the events of sessions do not judge.
+
+    A driver's connection has no events, so its commit is assumed to have changes. The `commit` of sqlite3 and psycopg2
+    has no frame either, so the traceback shows it only in the caller's line.
+    """
+    while error is not None:
+        modules = [frame.f_globals.get("__name__") for frame, _ in walk_tb(error.__traceback__)]
+        # A StoreError means that the session has committed its rows, but that its jobs may be lost.
+        if has_session_events and "sqlalchemy.orm.session" in modules and not isinstance(error, StoreError):
+            error = getattr(error, "orig", None) or error  # Also skip the driver's error that SQLAlchemy has wrapped.
+        elif any(_COMMIT.search(frame.line or "") for frame in extract_tb(error.__traceback__)):
+            return True
+        error = error.__context__
+    return False
 
 
 @best_effort("Flask-SQLAlchemy", "discard a session after a failed teardown")
@@ -65,17 +102,23 @@ def call_and_pop_contexts(function: Callable[..., object], *arguments: object) -
     before = copy_context()
     try:
         function(*arguments)
-    finally:
-        if "flask.globals" in sys.modules:
-            _pop_contexts(before, sys.exc_info()[1])
+    except BaseException as error:
+        _pop_contexts(before, error)
+        raise
+    if (failure := _pop_contexts(before, None)) is not None:
+        raise failure
 
 
-@best_effort("Flask", "tear down the contexts that a call leaves pushed")
-def _pop_contexts(before: Context, error: BaseException | None) -> None:
-    while (context := _innermost_context(before)) is not None:
-        _tear_down(partial(context.pop, error))
-        if _innermost_context(before) is context:  # It cannot be popped.
-            return
+def _pop_contexts(before: Context, error: BaseException | None) -> BaseException | None:
+    """Pop the contexts that were pushed since `before`. Return the call's error, or else that of a failed commit."""
+    if "flask.globals" in sys.modules:
+        with best_effort("Flask", "tear down the contexts that a call leaves pushed"):
+            while (context := _innermost_context(before)) is not None:
+                if (failure := _tear_down(partial(context.pop, error), error)) is not None:
+                    error = failure
+                if _innermost_context(before) is context:  # It cannot be popped.
+                    break
+    return error
 
 
 def _innermost_context(before: Context) -> Any:

@@ -8,7 +8,9 @@ them, and any other end of the transaction discards them.
 import atexit
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import cache, partial
 from importlib import import_module
 from typing import Any, NamedTuple
@@ -31,6 +33,10 @@ _NEVER_COMMITTED = (
 )
 
 _log = get_logger("leaselib.scheduler")
+
+Commits = dict[tuple[Any, object], bool]
+"""Whether changes remain unsaved, by the session and the transaction that have begun to flush or commit."""
+_commits: ContextVar[Commits | None] = ContextVar("leaselib.commits", default=None)
 
 
 class _Entry(NamedTuple):
@@ -191,6 +197,21 @@ def watch() -> bool:
     return hasattr(sys.modules.get("flask_sqlalchemy"), "SQLAlchemy") and _listen()
 
 
+def watch_any_session() -> None:
+    """Begin to watch the sessions even if the Flask application uses plain SQLAlchemy, for `recording_commits`."""
+    if hasattr(sys.modules.get("sqlalchemy.orm"), "Session"):
+        _listen()
+
+
+@contextmanager
+def recording_commits() -> Iterator[Commits]:
+    """Record the flushes and commits of all sessions in the block."""
+    watch_any_session()
+    commits: Commits = {}
+    with _commits.set(commits):
+        yield commits
+
+
 def current() -> SessionTransaction | None:
     """Return the open transaction of `db.session`, if any. This creates no session."""
     session = _current_session()
@@ -271,6 +292,8 @@ def _listen() -> bool:
         import_module("flask")
         listen("after_transaction_create", _on_transaction_create)
         listen("after_begin", _on_begin, insert=True)  # Precede the statements of other listeners.
+        listen("before_flush", _on_saving, insert=True)
+        listen("before_commit", _on_saving, insert=True)
         listen("after_rollback", _on_rollback)
         listen("after_commit", _on_commit, insert=True)  # An earlier listener that raises would skip this one.
         listen("after_transaction_end", _on_transaction_end)
@@ -295,6 +318,12 @@ def _on_begin(session: Any, scope: Any, connection: Any) -> None:
             transaction.note_savepoint_on(scope, writes)
 
 
+@best_effort(*_FOLLOWING)
+def _on_saving(session: Any, *_rest: object) -> None:
+    if (commits := _commits.get()) is not None and session.in_transaction():
+        commits[session, session.get_transaction()] = _transaction_of(session).has_changes(session)
+
+
 def _on_rollback(session: Any) -> None:
     if (transaction := session.info.get(_KEY)) is not None:
         transaction.roll_back(session.get_nested_transaction())
@@ -304,6 +333,8 @@ def _on_commit(session: Any) -> None:
     """Only take note. An error of a callback would break the session here, so `end` calls them."""
     if not session.in_nested_transaction() and _KEY in session.info:
         session.info[_KEY].note_commit()
+        if (commits := _commits.get()) is not None:
+            commits[session, session.get_transaction()] = False
 
 
 def _on_transaction_end(session: Any, scope: Any) -> None:

@@ -1,4 +1,4 @@
-"""A call that returns has succeeded, even if the framework's clean-up then fails."""
+"""A call that returns has succeeded, even if the framework's clean-up then fails, unless that was to commit."""
 
 from contextlib import contextmanager
 from types import SimpleNamespace
