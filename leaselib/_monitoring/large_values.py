@@ -48,7 +48,7 @@ def read_without_large_values(
 
 
 def _length_of_large_values(state: JobState) -> int:
-    texts = [state.metadata.get(STORED_DEFINITION_KEY)]
+    texts = [state.metadata.get(STORED_DEFINITION_KEY), *state.metadata.get("resume", ())]
     for run in filter(None, (state.newest, *state.unfinished)):
         texts += [run.run_input, run.checkpoint]
     return sum(len(text) for text in texts if isinstance(text, str) and _is_large(text))
@@ -68,6 +68,8 @@ def _shorten_job(state: JobState) -> JobState:
     text = dict(state.metadata).get(STORED_DEFINITION_KEY)
     if isinstance(text, str) and _is_large(text):
         state = with_changes(state, {STORED_DEFINITION_KEY: shorten_definition(text)})
+    if "resume" in state.metadata:  # No summary shows the checkpoint for a later try.
+        state = with_changes(state, {"resume": None})
     newest = None if state.newest is None else shorten_run(state.newest)
     return state._replace(newest=newest, unfinished=tuple(map(shorten_run, state.unfinished)))
 

@@ -16,7 +16,7 @@ from leaselib._jobs.definitions.registry import StoredDefinition
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._jobs.missing import doubt
 from leaselib._jobs.missing.kinds import is_one_off
-from leaselib._jobs.one_offs import run_requests
+from leaselib._jobs.one_offs import later_tries, run_requests
 from leaselib._jobs.pauses.entries import last_restore_request
 from leaselib._leases.formats.restores import LastRestore
 from leaselib._leases.metadata import Doubt, SavedCheckpoint
@@ -158,9 +158,10 @@ def end_requests(run: RunRecord) -> list[Request[object]]:
 def plan_saving_checkpoint(state: JobState, now_ms: int) -> Change | None:
     """Copy the newest checkpoint to the job's record, because the end of its run discards it."""
     for run in reversed(state.unfinished):
-        if run.resume_checkpoint is not None and _may_continue(run, state):
+        checkpoint = later_tries.checkpoint_of_run(state, run)
+        if checkpoint is not None and _may_continue(run, state):
             found = doubt.of_job(state) or Doubt(max(now_ms, state.facts.since_ms or 0))
-            found = found._replace(checkpoint=SavedCheckpoint(run.original_ms, run.resume_checkpoint))
+            found = found._replace(checkpoint=SavedCheckpoint(run.original_ms, checkpoint))
             return Change({"doubt": found.encode()}, state.facts.expected("version", "doubt"))
     return None
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from datetime import datetime, tzinfo
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Protocol
 
 from leaselib._engine.core import ActiveAttempt, AttemptState
@@ -198,6 +198,23 @@ class Executor(ABC):
         last_try = later_tries.last_stored_try(self._outlast_outage(self._read_job))
         is_try = last_try is not None and last_try.slot_ms == original_ms
         return later_tries.handler_slot_ms(record) if is_try else original_ms
+
+    @property
+    def try_number(self) -> int:
+        slot_ms = self.record.original_ms
+        if slot_ms == self.slot_ms:  # Only a later try has another slot than the one that its handler sees.
+            return 1
+        return later_tries.number_for_handler(self._job_of_later_try, slot_ms)
+
+    @property
+    def resume_checkpoint(self) -> str | None:
+        if self.record.checkpoint is not None or self.record.was_requested or self.try_number == 1:
+            return self.record.checkpoint
+        return later_tries.checkpoint_of_run(self._job_of_later_try, self.record)
+
+    @cached_property
+    def _job_of_later_try(self) -> JobState:
+        return self._outlast_outage(self._read_job, also_rejections=True)
 
     @property
     def tz(self) -> tzinfo:

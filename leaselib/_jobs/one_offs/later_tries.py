@@ -15,16 +15,21 @@ holds its run. Three rules make that safe:
 - The next try is withdrawn if the run is cancelled after all, or if its work gets done. A takeover can do that work, or
   the handler's transaction with `ctx.finish()` can commit late, after its connection broke.
 
+The update that stores a try also copies the failed run's checkpoint to the record, so that the try continues from it.
+
 `_engine.runtime.retry_blocks` remembers what the handler asks for, and `_engine.core.attempts.next_try` sends the
 requests.
 """
 
+import json
 from enum import Enum, auto
 from typing import NamedTuple
 
+from leaselib._jobs.definitions.registry import StoredDefinition, definition_of_run
 from leaselib._jobs.definitions.slots import schedule_of, schedule_of_run
 from leaselib._jobs.one_offs import run_requests
 from leaselib._leases import rules
+from leaselib._leases.formats.entries import short_digest
 from leaselib._leases.metadata import LAST_REQUEST_KEY, LaterTry, MetadataChanges, removal
 from leaselib._leases.records import JobState, RunRecord
 from leaselib.schedules import At, Schedule
@@ -108,6 +113,47 @@ def number_of(state: JobState, slot_ms: int) -> int:
     return later.number if later is not None and later.slot_ms == slot_ms else 1
 
 
+def number_for_handler(state: JobState, slot_ms: int) -> int:
+    """Return the `ctx.try_number` of a running try. Unlike `number_of`, it outlasts a move or a deletion of the job."""
+    later = state.facts.later_try
+    if later is None or slot_ms not in (later.slot_ms, later.failed_ms):
+        return 1
+    # An earlier attempt of the run may have stored the next try already.
+    return later.number if slot_ms == later.slot_ms else later.number - 1
+
+
+def checkpoint_of_run(state: JobState, run: RunRecord) -> str | None:
+    """Return the JSON text from which an unfinished run continues: its own checkpoint, or that of an earlier try."""
+    later = state.facts.later_try
+    is_try = later is not None and run.slot_ms in (later.slot_ms, later.failed_ms) and not run.was_requested
+    if run.resume_checkpoint is not None or not is_try:
+        return run.resume_checkpoint
+    return checkpoint_for_try(state, definition_of_run(run))
+
+
+def checkpoint_for_try(state: JobState, definition: StoredDefinition | None) -> str | None:
+    """Return the checkpoint that was left for the last stored try, unless that try has another handler or arguments."""
+    later, kept = state.facts.later_try, state.facts.try_checkpoint
+    if later is None or kept is None or definition is None:
+        return None
+    return kept.text if kept.origin == _origin(later, definition) else None
+
+
+def keeping_checkpoint(later: LaterTry, definition: StoredDefinition | None, text: str | None) -> MetadataChanges:
+    """Return the change that leaves a try the checkpoint of the failed run, which had this definition."""
+    return {"resume": None if text is None or definition is None else [_origin(later, definition), text]}
+
+
+def _origin(later: LaterTry, definition: StoredDefinition) -> str:
+    """Return a digest of the failed run's slot, handler and arguments.
+
+    With it, no edit of the job needs to remove an outdated checkpoint. Neither does an instance that stores a try
+    without knowing the key.
+    """
+    fields = definition.as_json()
+    return short_digest(json.dumps([later.failed_ms, fields["handler"], fields["kwargs"]], sort_keys=True))
+
+
 def earlier_attempt_may_have_stored_try(run: RunRecord) -> bool:
     """Return whether an earlier attempt of a run may have stored a try. One that was handed over has not."""
     return not run.was_requested and run.attempt - run.handovers > 1
@@ -175,18 +221,18 @@ def _rules_out_a_try(state: JobState, run: RunRecord, *, wants_try: bool) -> boo
     return not wants_try and rules.holds(current, run.token)
 
 
-def storing(state: JobState, failed_ms: int, policy: RetryPolicy, now_ms: int) -> MetadataChanges:
-    """Return the changes that make a job due for the try after that of the slot `failed_ms`."""
-    number = number_of(state, failed_ms)
-    slot_ms = max(now_ms, failed_ms) + policy.delay_after_ms(number)
+def storing(state: JobState, run: RunRecord, policy: RetryPolicy, now_ms: int) -> MetadataChanges:
+    """Return the changes that make a job due for the try after a failed run, which has its latest checkpoint."""
+    number = number_of(state, run.slot_ms)
+    later = LaterTry(run.slot_ms, max(now_ms, run.slot_ms) + policy.delay_after_ms(number), number + 1, policy.tries)
     changes = removal(run_requests.queued(state, now_ms))  # Queued reruns would repeat the try's work.
-    changes |= {"due": slot_ms, "expires": None, "retry": list(LaterTry(failed_ms, slot_ms, number + 1, policy.tries))}
-    return changes
+    changes |= {"due": later.slot_ms, "expires": None, "retry": list(later)}
+    return changes | keeping_checkpoint(later, definition_of_run(run), checkpoint_of_run(state, run))
 
 
 def withdrawal(state: JobState, now_ms: int) -> MetadataChanges:
     """Return the changes that finish a job instead of running its waiting try."""
-    return {"due": None, "expires": now_ms + (state.facts.retention_ms or 0), "retry": None}
+    return {"due": None, "expires": now_ms + (state.facts.retention_ms or 0), "retry": None, "resume": None}
 
 
 def try_guard(state: JobState) -> dict[str, object]:

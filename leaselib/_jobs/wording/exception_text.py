@@ -29,6 +29,8 @@ class Failure:
         traceback: Its formatted traceback with the chained causes, and without local variables.
         has_next_try: Whether `ctx.retry_later()` has stored another try.
         gave_up_after: The number of tries, if this was the last that `ctx.retry_later()` allows.
+        has_checkpoint: Whether the run had a checkpoint, which a rerun does not get.
+        next_try_resumes: Whether the next try continues from that checkpoint.
     """
 
     exception: BaseException
@@ -36,6 +38,8 @@ class Failure:
     traceback: str
     has_next_try: bool = False
     gave_up_after: int | None = None
+    has_checkpoint: bool = False
+    next_try_resumes: bool = False
 
     def __str__(self) -> str:
         return self.traceback

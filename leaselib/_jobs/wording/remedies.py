@@ -16,6 +16,7 @@ BACKLOG = (
 NO_INSTANCE = "Start an instance that has the job or its handler."
 DISAGREEMENT = "Running instances define a job differently during a deploy. Otherwise, make the definitions match."
 NO_ATTEMPT_LEFT = "Every attempt hung or ended with its process, and max_attempts allows no further one."
+RERUN_STARTS_AFRESH = "A rerun starts afresh, without the checkpoint, so it repeats the work that is already done."
 RESTART_BEFORE_RERUN = (
     "If the function hung, first restart each process in which it did, because those calls may still do the work."
 )

@@ -88,6 +88,11 @@ def decode_value(text: str) -> Any:
     return _with_types(json.loads(text))
 
 
+def is_position(checkpoint: str | None) -> bool:
+    """Return whether there is a checkpoint to continue from. A handler clears its checkpoint by saving None."""
+    return checkpoint not in (None, "null")
+
+
 def checkpoint_to_show(text: str) -> Any:
     """Decode a checkpoint. If its types are malformed, return it as it is stored, so that its job is still listed."""
     try:

@@ -10,6 +10,7 @@ the job's record: its due time, pause, missing work and so on.
 
 from leaselib._jobs.definitions import registry
 from leaselib._jobs.missing import doubt, edits
+from leaselib._jobs.one_offs import later_tries
 from leaselib._jobs.one_offs.run_requests import after_caller_left
 from leaselib._jobs.pauses.plans import bulk_pause_changes, pause_changes
 from leaselib._leases import rules
@@ -50,11 +51,12 @@ def _comparable(job: JobItem, now_ms: int) -> JobItem:
     """Remove what may differ between two copies of a job: older ended runs, and when it was created or expires.
 
     Of `hidden_until_ms`, only its presence is kept. Also remove the fields that an export may omit unless they
-    matter: `later_try`, `early_start`, `is_bulk_pause`, `ignores_slot`, `done_until_ms`, and an ended `own_pause`.
+    matter: `later_try` with its checkpoint, `early_start`, `is_bulk_pause`, `ignores_slot`, `done_until_ms`, and an
+    ended `own_pause`.
     """
     job = job._replace(failed=_has_failed(job))
     if job.stored is not None:
-        job = job._replace(stored=job.stored._replace(since_ms=0, expires_ms=None, later_try=None, early_start=None))
+        job = job._replace(stored=StoredItem(job.stored.definition, job.stored.retention_ms, 0, job.stored.due_ms))
     if job.own_pause is not None and not job.own_pause.is_active(now_ms):
         job = job._replace(own_pause=None)
     if job.hidden_until_ms:
@@ -212,6 +214,8 @@ def _creation(stored: StoredItem, state: JobState, now_ms: int) -> MetadataChang
     assert put is not None
     retry = None if stored.later_try is None else list(stored.later_try)
     changes = put.changes | {"early": None if stored.early_start is None else list(stored.early_start)}
+    if stored.later_try is not None:
+        changes |= later_tries.keeping_checkpoint(stored.later_try, stored.definition, stored.try_checkpoint)
     return changes | {"since": stored.since_ms, "due": stored.due_ms, "expires": stored.expires_ms, "retry": retry}
 
 

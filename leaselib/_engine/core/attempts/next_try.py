@@ -8,7 +8,6 @@ The record is updated after the handler has ended and freed its thread, but befo
 store is unavailable, the update is retried. The attempt's heartbeats continue meanwhile.
 """
 
-from dataclasses import replace
 from typing import Any
 
 from leaselib._engine.core.io.outbox import PendingRequest, Query
@@ -18,10 +17,11 @@ from leaselib._jobs.definitions.registry import VERSION_LENGTH
 from leaselib._jobs.missing import edits
 from leaselib._jobs.one_offs import later_tries, withdrawals
 from leaselib._jobs.one_offs.later_tries import Step
-from leaselib._jobs.wording.exception_text import Failure
+from leaselib._leases.formats.checkpoints import is_position
 from leaselib._leases.metadata import MetadataChanges
 from leaselib._leases.records import JobState, truncate_error
 from leaselib._leases.requests import GetJobStates, UpdateJobMetadata
+from leaselib._operations.stored_jobs.put_planning import current_definition
 from leaselib.errors import StoreError
 
 
@@ -40,7 +40,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         self.timeout_ms = attempt.job.options.call_timeout_ms
         self._core = core
         self._attempt = attempt
-        self._run = attempt.record
+        self._run = attempt.record._replace(checkpoint=attempt.latest_checkpoint)
         self._outcome = outcome
         self._policy = attempt.ending.retry_policy
         self._wants_try = self._policy is not None
@@ -66,7 +66,7 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         changes: MetadataChanges = {}
         if step is Step.STORE_TRY:
             assert self._policy is not None
-            changes = later_tries.storing(state, self._run.slot_ms, self._policy, store_ms)
+            changes = later_tries.storing(state, self._run, self._policy, store_ms)
         elif step is Step.WITHDRAW_TRY:
             changes = later_tries.withdrawal(state, store_ms)
         outbox = self._core.outbox
@@ -108,12 +108,14 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         current = later_tries.stored_run(state, slot_ms)
         if current is None or attempt.ending.error is None or cancel_if_unwanted(attempt, state):
             return
+        attempt.ending.describe_failure(has_checkpoint=is_position(later_tries.checkpoint_of_run(state, self._run)))
         if self._policy is None:
             # Report this failure even if the job was moved, or a debounced job could fail unnoticed while it is busy.
             return
         next_try = later_tries.waiting_try(state)
         if next_try is not None and next_try.failed_ms == slot_ms:
-            self._annotate("another try follows", has_next_try=True)
+            kept = later_tries.checkpoint_for_try(state, current_definition(state))
+            self._annotate("another try follows", has_next_try=True, next_try_resumes=is_position(kept))
             attempt.ending.follow_up = clear_failed_flag(state)
             if next_try.number == 2:
                 self._core.instance.note_failed_first_try(attempt.job.source, self._run)
@@ -125,11 +127,10 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
             number = later_tries.number_of(state, slot_ms)
             self._annotate(f"gave up after try {number}", gave_up_after=number)
 
-    def _annotate(self, note: str, *, has_next_try: bool = False, gave_up_after: int | None = None) -> None:
+    def _annotate(self, note: str, **facts: Any) -> None:
         ending = self._attempt.ending
         ending.error = truncate_error(f"{ending.error} ({note})")
-        if isinstance(ending.trace, Failure):
-            ending.trace = replace(ending.trace, has_next_try=has_next_try, gave_up_after=gave_up_after)
+        ending.describe_failure(**facts)
 
 
 def cancel_if_unwanted(attempt: ActiveAttempt, state: JobState) -> bool:

@@ -1,14 +1,16 @@
 """One execution of a run on this instance."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
+from typing import Any
 
 from leaselib._engine.core.state.capacity import Reservation
 from leaselib._engine.core.state.job import LoadedJob
 from leaselib._engine.core.timing import earliest
 from leaselib._jobs.config.stored import BoundHandler
 from leaselib._jobs.one_offs.later_tries import RetryPolicy
+from leaselib._jobs.wording.exception_text import Failure
 from leaselib._leases.enums import AbortReason
 from leaselib._leases.formats.progress import Progress
 from leaselib._leases.records import RunRecord
@@ -154,6 +156,11 @@ class Ending:
     follow_up: UpdateJobMetadata | None = None
     """An update to send once the run has ended."""
 
+    def describe_failure(self, **facts: Any) -> None:
+        """Set fields of the handler's `Failure`, for the log and the alert."""
+        if isinstance(self.trace, Failure):
+            self.trace = replace(self.trace, **facts)
+
 
 @dataclass(slots=True, eq=False)
 class ActiveAttempt:
@@ -194,6 +201,11 @@ class ActiveAttempt:
     def in_transaction(self) -> bool:
         """Whether `ctx.finish` was called and is not known to have been rolled back."""
         return self.transaction.state is not TransactionState.NONE
+
+    @property
+    def latest_checkpoint(self) -> str | None:
+        """The last checkpoint of this attempt, even if it is unsaved, or else that of the run's earlier attempts."""
+        return self.checkpoint.text or self.record.checkpoint
 
     def renew(self, sent_ms: int) -> None:
         """Record an accepted claim or heartbeat. The deadline counts from sending, as the response may be old."""

@@ -15,7 +15,7 @@ from leaselib._jobs.definitions.slots import has_slot_after
 from leaselib._jobs.missing.kinds import WorkKind
 from leaselib._jobs.wording.exception_text import Failure, describe_error
 from leaselib._jobs.wording.missing_work import MANUAL_RUN_REFUSALS, NEEDS_NO_RERUN, SKIP_REASONS
-from leaselib._jobs.wording.remedies import NO_ATTEMPT_LEFT
+from leaselib._jobs.wording.remedies import NO_ATTEMPT_LEFT, RERUN_STARTS_AFRESH
 from leaselib._leases.metadata import LOST_REASONS, MAX_SKIP_COUNT, format_skip_count
 from leaselib._leases.records import MAX_ERROR_BYTES
 from leaselib._util.formatting import escape
@@ -42,6 +42,8 @@ _MAX_WARNINGS_PER_PERIOD = 10
 _MESSAGE_FIELDS = ("job", "slot", "attempt", "reason", "error", "count")
 _MAX_FIELD_LENGTH = 300
 _LEASE_EXPIRED = "The previous attempt's lease expired: its process ended or lost the store, or its handler hung."
+_TRY_RESUMES = "The next try continues from the checkpoint."
+_TRY_STARTS_AFRESH = "The next try starts afresh, without the checkpoint, because the job has been changed."
 
 
 def is_logged(name: str, reason: str | None, error: str | None) -> bool:
@@ -86,6 +88,10 @@ class EventLog:
             level = logging.INFO
         elif failure is not None and failure.has_next_try:
             level = logging.WARNING  # Another try follows, so nobody needs to act yet.
+            if failure.has_checkpoint:
+                advice = _TRY_RESUMES if failure.next_try_resumes else _TRY_STARTS_AFRESH
+        elif event.name == "failed" and event.reason is None and failure is not None and failure.has_checkpoint:
+            advice = RERUN_STARTS_AFRESH
         elif _is_loss(event.name, event.reason) and event.error not in MANUAL_RUN_REFUSALS:
             is_summarized = self._count_loss(event)
             if is_summarized:
