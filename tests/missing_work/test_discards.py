@@ -1,7 +1,7 @@
 """A run whose exception matches `discard_on` fails, but leaves nothing for an operator to do."""
 
 import logging
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -136,14 +136,69 @@ def test_expected_error_after_a_timeout_is_a_real_failure():
     assert site.alerts
 
 
-def test_function_that_raises_discards_nothing(caplog):
-    site = Site(BUG, discard_on=lambda error: error.no_such_attribute)
+async def answer_later():
+    return False
+
+
+BROKEN_FUNCTIONS = {
+    "raises": lambda error: error.no_such_attribute,
+    "class": lambda error: InvalidError,
+    "classes": lambda error: (InvalidError, ValueError),
+    "coroutine": lambda error: answer_later(),
+    "generator": lambda error: (isinstance(error, kind) for kind in [InvalidError]),
+}
+
+
+@pytest.mark.parametrize("option", ["discard_on", "retry_on"])
+@pytest.mark.parametrize("name", BROKEN_FUNCTIONS)
+def test_function_without_an_answer_neither_discards_nor_retries(caplog, option, name):
+    site = Site(BUG, **{option: BROKEN_FUNCTIONS[name]})
     with Simulation(site.scheduler, raise_errors=False) as simulation:
         job = site.scheduler.enqueue("check")
         simulation.advance(minutes=1)
         assert site.summary(job) == ("failed", True, True, "KeyError: 'bug'")
     assert site.alerts
-    assert caplog.text.count("its `discard_on` has raised") == 1
+    assert caplog.text.count(f"because its `{option}`") == 1
+    assert (f"The function in {option} must return True or False" in caplog.text) == (name != "raises")
+
+
+@pytest.mark.parametrize(
+    ("retry_on", "discard_on", "is_refused"),
+    [
+        (InvalidError, OSError, True),
+        (OSError, OSError, True),
+        ((KeyError, InvalidError), (ValueError, OSError), True),
+        ([KeyError, OSError], Exception, True),
+        (OSError, InvalidError, False),
+        ((KeyError, OSError), KeyError, False),
+        (Aborted, Exception, False),
+        (InvalidError, lambda error: type(error) is OSError, False),
+    ],
+)
+def test_discard_that_overrides_a_class_of_retry_on_is_refused(retry_on, discard_on, is_refused):
+    with pytest.raises(ConfigurationError, match="no try would follow") if is_refused else nullcontext():
+        assert Site(retry_on=retry_on, discard_on=discard_on).scheduler.enqueue("check")
+
+
+@pytest.mark.parametrize("looks", [False, True], ids=["unaware", "has seen the abort"])
+@pytest.mark.parametrize("incident", ["stop", "stall"])
+def test_discard_is_final_unless_the_handler_has_seen_the_abort(incident, looks):
+    site = Site()
+
+    @site.scheduler.handler(discard_on=InvalidError)
+    def charge(ctx):
+        site.calls += 1
+        if site.calls == 1:
+            site.scheduler.stop() if incident == "stop" else simulation.freeze(27)
+            assert not looks or ctx.signal.is_set()
+        raise INVALID
+
+    with Simulation(site.scheduler, raise_errors=False) as simulation:
+        job = charge.enqueue()
+        simulation.advance(minutes=1)
+        simulation.start()
+        simulation.advance(minutes=1)
+        assert (site.summary(job), site.calls) == (DISCARDED, 1 + looks)
 
 
 @pytest.mark.parametrize("value", ["OSError", (), OSError(), KeyboardInterrupt])

@@ -1,14 +1,15 @@
 """Validate the arguments of `ctx.retry_later()`, which `Scheduler.handler` takes too, and `discard_on`."""
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Generator
+from functools import partial
 from typing import Any, NamedTuple
 
 from leaselib._jobs.config.signatures import signature_of
 from leaselib._jobs.one_offs.later_tries import RetryPolicy
 from leaselib._util.formatting import short_repr
 from leaselib._util.validation import Duration, check_int, duration_ms
-from leaselib.errors import ConfigurationError
+from leaselib.errors import Aborted, ConfigurationError
 
 ErrorTest = Callable[[Exception], object]
 RetryOn = type[Exception] | tuple[type[Exception], ...] | ErrorTest
@@ -30,14 +31,33 @@ def retry_rule(on: Any, tries: int = 5, delay: Duration = 60, *, prefix: str = "
 
 def error_test(option: str, on: Any) -> ErrorTest:
     """Return the test for an option that selects exceptions, or raise ConfigurationError."""
-    classes = tuple(on) if isinstance(on, tuple | list | set) else (on,)
-    are_classes = bool(classes) and all(isinstance(item, type) and issubclass(item, Exception) for item in classes)
-    if not are_classes and not _is_error_test(on):
+    if classes := _exception_classes(on):
+        return lambda error: isinstance(error, classes)
+    if not _is_error_test(on):
         raise ConfigurationError(
             f"{option} must be a subclass of Exception or a tuple of them, or a function that takes the exception, "
             f"got {short_repr(on)}. Example: {option}=(ConnectionError, TimeoutError)"
         )
-    return (lambda error: isinstance(error, classes)) if are_classes else on
+    return partial(_ask, option, on)
+
+
+def _exception_classes(value: Any) -> tuple[type[Exception], ...]:
+    """Return the classes that a value names, or none if it is anything but exception classes."""
+    items = tuple(value) if isinstance(value, tuple | list | set) else (value,)
+    return items if all(isinstance(item, type) and issubclass(item, Exception) for item in items) else ()
+
+
+def _ask(option: str, function: ErrorTest, error: Exception) -> object:
+    """Return a function's answer about an exception. Refuse an answer that is true whatever the exception is."""
+    answer = function(error)
+    if inspect.iscoroutine(answer):
+        answer.close()  # Otherwise Python warns that it was never awaited.
+    if _exception_classes(answer) or isinstance(answer, type | Awaitable | Generator):
+        raise ConfigurationError(
+            f"The function in {option} must return True or False, got {short_repr(answer)}. It cannot be async. To "
+            f"match a class, write {option}=SomeError, or {option}=lambda error: isinstance(error, SomeError)."
+        )
+    return answer
 
 
 def _is_error_test(value: Any) -> bool:
@@ -64,3 +84,19 @@ def handler_retry_rule(on: Any, tries: int | None, delay: Duration | None) -> Re
             "retry_on=OSError, or retry all with retry_on=Exception."
         )
     return None if on is None else retry_rule(on, **given, prefix="retry_")
+
+
+def discard_test(discard_on: Any, retry_on: Any) -> ErrorTest | None:
+    """Return the test for a handler's `discard_on`. Raise ConfigurationError if it leaves `retry_on` no effect."""
+    if discard_on is None:
+        return None
+    test = error_test("discard_on", discard_on)
+    discarded, retried = _exception_classes(discard_on), _exception_classes(retry_on)
+    for kind in retried:
+        is_left_out_of_a_list = kind in discarded and not all(issubclass(other, discarded) for other in retried)
+        if issubclass(kind, discarded) and kind is not Aborted and not is_left_out_of_a_list:
+            raise ConfigurationError(
+                f"retry_on names {kind.__name__}, but discard_on matches that class too and overrides retry_on, so no "
+                "try would follow. Narrow discard_on, or make it a function that returns False for that class."
+            )
+    return test

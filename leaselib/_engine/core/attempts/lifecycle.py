@@ -64,6 +64,8 @@ def choose_completion(attempt: ActiveAttempt, *, ran: bool) -> tuple[Completion,
         return Completion.SUCCESS, None
 
     # The handler has raised, or was never called.
+    if attempt.ending.is_expected and not abort.seen:
+        return Completion.FAILURE, error  # Like a return, a discard is the handler's own verdict on its work.
     if abort.reason == "stopping":
         if attempt.ending.error_is_final:
             return Completion.FAILURE, error
