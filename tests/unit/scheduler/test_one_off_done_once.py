@@ -97,6 +97,16 @@ def test_new_time_after_an_early_start_runs(site):
     assert site.finish() == 2
 
 
+@pytest.mark.parametrize("when", [PLANNED, PLANNED.replace(microsecond=0)], ids=["exact", "whole seconds"])
+def test_second_early_start_runs_even_at_the_original_time_of_the_first(site, when):
+    site.create("stored")
+    site.scheduler.run_now("mail")
+    site.save(PLANNED + HOUR, text="again")
+    site.simulation.advance_to(when)
+    assert site.scheduler.run_now("mail") == "won"
+    assert (site.finish(), site.sent[-1]) == (2, (when, "again"))
+
+
 def test_save_keeps_a_queued_early_start_but_applies_its_arguments(site):
     site.create("stored")
     site.scheduler.pause("mail")
