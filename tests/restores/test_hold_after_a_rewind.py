@@ -41,6 +41,11 @@ def store(scripted):
     return scripted.store
 
 
+def inline_group():
+    """Return a thread group that calls a thread's function at once, and never waits."""
+    return SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run(), wait_for=mock.Mock())
+
+
 def held_jobs(store, rewind=LONG_LOSS):
     hold = RewindHold(store._bind(), rewind)
     hold.apply()
@@ -141,7 +146,7 @@ def test_review_counts_only_for_an_earlier_rewind(store, scripted, intact_hour, 
     [(True, False, "has held work of 2 jobs"), (True, True, "Cause: No."), (False, False, "Cause: No.")],
 )
 def test_hold_is_repeated_only_after_an_outage_of_a_running_instance(store, is_transient, is_stopping, advice):
-    group = SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run())
+    group = inline_group()
     instance, emit = SimpleNamespace(open_rewinds=1), mock.Mock()
     responses = chain([StoreError("No.", transient=is_transient)], repeat(store.ping()))
     with mock.patch.object(store, "ping", side_effect=responses):
@@ -149,16 +154,24 @@ def test_hold_is_repeated_only_after_an_outage_of_a_running_instance(store, is_t
     assert (advice in emit.call_args.kwargs["error"], instance.open_rewinds) == (True, 0)
 
 
+def test_hold_uses_no_connection_from_before_the_rewind(store):
+    stale = mock.Mock()
+    store._request_pool.idle.append(stale)
+    instance = SimpleNamespace(open_rewinds=1)
+    Rewinds(store, inline_group(), instance, emit=mock.Mock(), is_stopping=lambda: False).start(LONG_LOSS)
+    assert (stale.close.called, stale.execute.called) == (True, False)
+
+
 def test_report_of_a_rewind_suggests_the_command_of_the_application(store):
     store._client.invocation = Invocation(("flask", "leaselib"), needs_url=False)
-    group, emit = SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run()), mock.Mock()
+    group, emit = inline_group(), mock.Mock()
     Rewinds(store, group, SimpleNamespace(open_rewinds=1), emit=emit, is_stopping=lambda: True).start(LONG_LOSS)
     assert "`flask leaselib review`" in emit.call_args.kwargs["error"]
 
 
 @pytest.mark.parametrize(("created_hour", "is_held"), [(0, True), (3.25, False)], ids=["restored", "emptied"])
 def test_backup_that_replaces_an_emptied_store_is_held_despite_its_other_epoch(store, created_hour, is_held):
-    group = SimpleNamespace(lock=threading.Lock(), spawn=lambda name, run: run())
+    group = inline_group()
     rewinds = Rewinds(store, group, SimpleNamespace(open_rewinds=1), emit=mock.Mock(), is_stopping=lambda: True)
     pong = Pong(store.now(), f"{to_ms(START + created_hour * HOUR)}-0a")
     with mock.patch.object(store, "ping", return_value=pong):

@@ -13,14 +13,16 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from leaselib._engine.core import rewind_watch
-from leaselib._jobs.fleet.marks import KEPT_MARKS, Mark, lost_marks
+from leaselib._engine.runtime import rewinds
+from leaselib._jobs.fleet.marks import KEPT_MARKS, Mark, Rewind, lost_marks
 from leaselib._leases.requests import Ping
 from leaselib._util.clock import from_ms
 from leaselib.cli import main
 from tests.support.harness import Work, World, spec
+from tests.support.schedulers.runtime import started, thread_names
 from tests.support.servers.postgres_servers import postgres_server
 from tests.support.servers.proxy import Proxy
-from tests.support.servers.redis_servers import RedisServer, replica_of
+from tests.support.servers.redis_servers import RedisServer, replica_of, wait_for_sync
 from tests.support.waiting import until
 
 system = pytest.mark.system
@@ -125,6 +127,7 @@ class Site:
 )
 def test_one_offs_wait_for_a_review_and_other_jobs_go_on(incident, is_brief, tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(rewind_watch, "BRIEF_LOSS_MS", 600_000 if is_brief else 500)
+    monkeypatch.setattr(rewinds, "GRACE_MS", 1_500)  # Both instances reach the store at once.
     with incident(tmp_path) as (url, save, rewind), ExitStack() as stack:
         site = Site(url, stack, instances=2)
         scheduler = site.scheduler
@@ -147,6 +150,43 @@ def test_one_offs_wait_for_a_review_and_other_jobs_go_on(incident, is_brief, tmp
         assert scheduler.get_job("later").next_run_time is not None
         assert main(["review", url, mails[-1], "--release"]) == 0
         until(lambda: len(site.sent) == 23, "the released mail")
+
+
+@system
+@pytest.mark.release
+def test_failover_repeats_no_mail_of_an_instance_that_still_waits_for_the_silent_primary(capsys):
+    with RedisServer() as primary, replica_of(primary) as replica, ExitStack() as stack:
+        routes = [stack.enter_context(Proxy(("127.0.0.1", primary.port))) for _ in range(2)]
+        late, early = (Site(f"redis://127.0.0.1:{route.port}/0", stack) for route in routes)
+        mails = {late.scheduler.enqueue("mail", kwargs={"user": user}) for user in range(10)}
+        wait_for_sync(primary, replica)
+        with closing(replica.client()) as client:
+            client.replicaof("NO", "ONE")
+        late.start()
+        until(lambda: all(late.scheduler.view(job).state == "success" for job in mails), "the mails")
+        early.start()
+        until(lambda: early.ticks, "the second instance", within_s=60)
+        routes[0].hold()
+        for route in routes:
+            route.target = ("127.0.0.1", replica.port)
+        routes[1].reset_all()
+        until(lambda: LOST_DATA in early.alerts, "the alert", within_s=60)
+        time.sleep(5)  # The length of the silence, and no wait for a condition.
+        routes[0].reset_all()
+        routes[0].go_on()
+        early.scheduler.enqueue("mail", kwargs={"user": "new"})
+        until(lambda: "new" in late.sent + early.sent, "a new mail", within_s=60)
+        assert (early.held(capsys), len(late.sent + early.sent)) == (mails, 11)
+
+
+def test_stop_ends_the_wait_for_the_other_instances():
+    with started() as app:
+        with app.engine.lock:
+            app.engine._instance.open_rewinds += 1
+            app.engine._instance.on_rewind(Rewind(0, True, frozenset(), frozenset(), None))
+        app.wait("store_error")
+        assert thread_names("rewind")
+    assert not thread_names("rewind")
 
 
 @system

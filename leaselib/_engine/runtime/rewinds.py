@@ -15,8 +15,11 @@ from leaselib._util.suggestions import invoked_as
 from leaselib.errors import StoreError
 from leaselib.stores import Store
 
-GRACE_S = 1.5
-"""How long an instance waits before it loads jobs again, so that the others can hold the work that they know about."""
+GRACE_MS = 10_000
+"""How long an instance waits before it loads jobs again, so that the others can hold the work that they know about.
+
+If the old primary has gone silent, another instance reaches the new one only after its request has timed out.
+"""
 RETRY_S = 0.5
 
 
@@ -49,7 +52,8 @@ class Rewinds:
     def _run(self, rewind: Rewind) -> None:
         try:
             if self._hold(rewind):
-                clock.sleep(GRACE_S)
+                with self._group.lock:
+                    self._group.wait_for(self._is_stopping, clock.SYSTEM.boot_ms() + GRACE_MS)
         except Exception:  # noqa: BLE001
             with self._group.lock:
                 self._group.report_internal_error()
@@ -61,6 +65,7 @@ class Rewinds:
         """Hold the work and report the rewind. Return False if the store was emptied, which the core reports itself."""
         hold, problem = RewindHold(self._store._bind(), rewind), None
         while True:
+            self._store._request_pool.shrink(0)  # An idle connection may lead to a silent primary, and cost the grace.
             try:
                 with self._store.temporary_connections(), Patience():
                     if _was_emptied(rewind, self._store.ping().epoch):
@@ -74,7 +79,7 @@ class Rewinds:
             clock.sleep(RETRY_S)
         with self._group.lock:
             self._report(rewind, len(hold.jobs), problem)
-        return not self._is_stopping()
+        return True
 
     def _report(self, rewind: Rewind, held_count: int, problem: str | None) -> None:
         with invoked_as(self._store._client.invocation):
