@@ -488,8 +488,8 @@ class Engine:
     #
     # The first `stop` aborts the handlers and waits for them until its timeout. If they end in time, it waits for
     # pending requests. It then waits for events and alerts, and last for pings. Each of these three waits normally gets
-    # `flush_ms` (2 seconds), so a stop can exceed its timeout by `3 * flush_ms`. Requests and alerts may also use what
-    # remains of the timeout.
+    # `flush_ms` (2 seconds), so a stop can exceed its timeout by `3 * flush_ms`. Requests, events and alerts may also
+    # use what remains of the timeout.
     # If a handler has called `stop`, the `stop` thread waits for that handler and closes the engine (`_complete_stop`).
     # A later `stop` waits for the first one (`_wait_for_first_stop`).
 
@@ -704,7 +704,7 @@ class Engine:
         self._pings.close(self._within_stop_ms(self._settings.flush_ms))
 
     def _within_stop_ms(self, wait_ms: int) -> int:
-        """Shorten a wait to end within `3 * flush_ms` of the stop deadline, even if the alerts have taken longer."""
+        """Shorten a wait to end within `3 * flush_ms` of the stop deadline, even if the events have taken longer."""
         deadline_ms = self._group.stop_deadline_ms
         if deadline_ms is None:
             return wait_ms
@@ -714,14 +714,13 @@ class Engine:
     def _event_timeout_ms(self) -> int:
         """Return how long `stop` normally waits for listeners and alerts.
 
-        Without an alert function, that is `flush_ms`. With one, it is the time until the stop deadline, but at least
-        `flush_ms` and at most `alert_flush_ms`.
+        That is the time until the stop deadline, but at least `flush_ms` and at most `max_event_flush_ms`.
         """
         deadline_ms = self._group.stop_deadline_ms
-        if deadline_ms is None or not self._listeners.alert_functions:
+        if deadline_ms is None:
             return self._settings.flush_ms
         unused_ms = deadline_ms - clock.SYSTEM.boot_ms()
-        return max(self._settings.flush_ms, min(self._settings.alert_flush_ms, unused_ms))
+        return max(self._settings.flush_ms, min(self._settings.max_event_flush_ms, unused_ms))
 
     def _wait_for_first_stop(self, first_deadline_ms: int, deadline_ms: int) -> bool:
         """Make a later `stop` wait for the first one. Return whether that has finished, and its handlers have ended."""

@@ -20,7 +20,7 @@ class RuntimeSettings(NotificationSettings):
         checkpoint_grace_ms: `ctx.checkpoint(flush=True)` waits for a heartbeat to store the checkpoint. If a lock on
             the store blocks heartbeats, it raises StoreError after this time plus the timeouts of two heartbeats.
         flush_ms: Time that `stop()` allows for each of: pending store requests, events and pings.
-        alert_flush_ms: Longest wait for events if an alert may be among them.
+        max_event_flush_ms: Longest wait for listeners and alerts, even if more of the stop timeout remains.
         join_ms: Time that `stop()` waits for idle threads to exit.
     """
 
@@ -32,7 +32,7 @@ class RuntimeSettings(NotificationSettings):
     run_now_ms: int = 30_000
     checkpoint_grace_ms: int = 1_000
     flush_ms: int = 2_000
-    alert_flush_ms: int = 60_000
+    max_event_flush_ms: int = 60_000
     join_ms: int = 500
 
 

@@ -78,7 +78,7 @@ class SingleRunEngine(Engine):
 
         The command ends right after the run, when a listener may still be sending a mail about its failure.
         """
-        return self._settings.alert_flush_ms
+        return self._settings.max_event_flush_ms
 
     def _coordinator_of(self, job: str) -> Coordinator | None:  # noqa: ARG002
         """Return the only coordinator. The job is never added to it, so a search by name would find nothing."""

@@ -125,7 +125,7 @@ class EventDelivery(Consumer[Callable[[], None]]):
             # Every stop waits this long for the last events, even if it is told to hurry.
             self._changed.wait_for(have_ended, timeout_ms / 1000)
 
-            # Sending an alert can take longer, so use the part of the stop timeout that the handlers did not need.
+            # Listeners and alerts can take longer, so use the part of the stop timeout that the handlers did not need.
             self._changed.wait_for(lambda: have_ended() or self._extra_wait_cancelled, extra_ms / 1000)
 
             # The time is up. Wait only for alerts that would be lost, because they are neither sent nor saved.
