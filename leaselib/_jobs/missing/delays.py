@@ -2,6 +2,7 @@
 
 A pause of all jobs is a downtime that sends no alert. Suppose that it lasts from 09:30 to 12:02, for an hourly job with
 the default options. At its end, 10:00 and 11:00 are listed as lost, and 12:00 stays due, so that it is caught up.
+A slot that was already waiting for a thread or a `rate` outlasts a short pause, as it outlasts a short downtime.
 `_jobs.pauses.effects` says which pauses delay slots in this way.
 
 The store knows only one kind of pause. It refuses every slot before the pause's end, even afterwards, and a refused
@@ -82,19 +83,20 @@ def preserve(state: JobState, schedule: Schedule, now_ms: int) -> Settlement | N
 
 
 def end_after_resume(
-    state: JobState, resume: MetadataChanges, inherited: Inherited, options: RecordedOptions | None, now_ms: int
+    state: JobState, resume: MetadataChanges, inherited: Inherited, options: RecordedOptions | None, delay: range
 ) -> Settlement | None:
     """Return the update that completes the changes of a resume, or None if only an instance knows the schedule.
 
-    Without `options`, the latest slot stays due, and an instance decides whether to catch it up.
+    `delay` lasts from the start of the pause until now. Without `options`, the latest slot stays due, and an instance
+    decides whether to catch it up.
     """
-    schedule = schedule_of(state)
+    schedule, now_ms = schedule_of(state), delay.stop
     if schedule is None:
         return None
     changes = resume | restore_due_time(with_changes(state, resume), schedule, now_ms) | {"delayed_from": None}
     resumed = with_changes(state, changes)
     first_ms = first_unsettled_ms(resumed, schedule, now_ms)
-    settlement = settle_delayed(resumed, schedule, first_ms, now_ms, inherited, options, now_ms)
+    settlement = settle_delayed(resumed, schedule, first_ms, delay, inherited, options, now_ms)
     return settling.with_earlier_changes(state, changes, settlement)
 
 
@@ -120,17 +122,18 @@ def settle_delayed(
     state: JobState,
     schedule: Schedule,
     first_ms: int | None,
-    end_ms: int,
+    delay: range,
     inherited: Inherited,
     options: RecordedOptions | None,
     now_ms: int,
 ) -> Settlement | None:
     """Return the update that settles the slots from `first_ms` to the end of a delay, except one to catch up."""
+    end_ms = delay.stop
     if first_ms is None or first_ms >= end_ms:
         return None
     latest_ms = max(first_ms, latest_slot_ms(schedule, end_ms - 1) or first_ms)
     following_ms = next_slot_ms(schedule, latest_ms)
-    is_kept = options is None or _can_catch_up(state, schedule, latest_ms, end_ms, options)
+    is_kept = options is None or _can_catch_up(state, schedule, latest_ms, delay, options)
     if following_ms is not None:
         is_kept &= min(now_ms, end_ms + PICKUP_MS) <= settling.catch_up_cutoff_ms(latest_ms, following_ms)
     if following_ms is None and first_ms == latest_ms and (state.facts.is_stored or isinstance(schedule, At)):
@@ -142,13 +145,16 @@ def settle_delayed(
     return settling.settle(state, schedule, skipped, now_ms) if skipped else None
 
 
-def _can_catch_up(state: JobState, schedule: Schedule, slot_ms: int, end_ms: int, options: RecordedOptions) -> bool:
+def _can_catch_up(state: JobState, schedule: Schedule, slot_ms: int, delay: range, options: RecordedOptions) -> bool:
     """Return whether the latest slot of a delay may start at its end."""
     facts, newest, is_one_off = state.facts, state.newest, isinstance(schedule, At)
     is_superseded = newest is not None and newest.slot_ms > slot_ms and not options.allows_overlap
     if is_superseded and not (facts.is_stored and next_slot_ms(schedule, slot_ms) is None):
         return False  # The store refuses the slot, because an extra run has started during the pause.
+    if options.has_limit and delay.stop - slot_ms > max(options.max_late_ms, options.catch_up_ms):
+        return False
     if is_one_off:
-        return not options.has_limit or end_ms - slot_ms <= max(options.max_late_ms, options.catch_up_ms)
+        return True
     own_pause = facts.last_own_pause
-    return end_ms - slot_ms < options.catch_up_ms and not (own_pause is not None and own_pause.covers(slot_ms))
+    downtime_ms = delay.stop - max(slot_ms, delay.start)  # Before the pause, the slot may have waited for a thread.
+    return downtime_ms < options.catch_up_ms and not (own_pause is not None and own_pause.covers(slot_ms))

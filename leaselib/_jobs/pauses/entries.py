@@ -121,6 +121,10 @@ class PausesByHandler:
         hold = None if self.hold is None else self.hold_of(handler, job)
         return hold if hold is not None and hold.is_active(now_ms) else None
 
+    def delayed_since_ms(self, state: JobState) -> int:
+        """Return when the last pause of all jobs began, or 0. Either source can be outdated, so take the later time."""
+        return max(state.facts.delayed_since_ms, 0 if self.hold is None else self.hold.since_ms)
+
     def delayed_until_ms(self, state: JobState, now_ms: int) -> int:
         """Return when the last pause that has delayed a job ended, or 0. For a stored job, the hold counts too."""
         facts = state.facts

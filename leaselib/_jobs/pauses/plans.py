@@ -97,8 +97,9 @@ def plan_bulk_resume(facts: JobFacts, now_ms: int) -> Change | None:
 
 def end_of_delay_changes(facts: JobFacts, end_ms: int) -> MetadataChanges:
     """Return the changes that remove a pause of all jobs. A stored resume would make the store refuse its slots."""
-    own = facts.last_own_pause
-    return {"paused": None if own is None else list(own), "bulk_pause": None, "delayed_until": end_ms}
+    own, bulk = facts.last_own_pause, facts.last_bulk_pause
+    changes: MetadataChanges = {"paused": None if own is None else list(own), "bulk_pause": None}
+    return changes | {"delayed_since": None if bulk is None else bulk.since_ms, "delayed_until": end_ms}
 
 
 def _changes_for_both(own: Pause, bulk: Pause | None) -> MetadataChanges:

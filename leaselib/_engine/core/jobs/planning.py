@@ -183,7 +183,8 @@ class Planning:
                 has_limit=job.has_limit,
             )
             inherited = Inherited(pauses.own.get(job.source) if facts.is_stored else None)
-            update = delays.settle_delayed(state, schedule, first_ms, end_ms, inherited, options, store_ms)
+            delay = range(pauses.delayed_since_ms(state), end_ms)
+            update = delays.settle_delayed(state, schedule, first_ms, delay, inherited, options, store_ms)
         if update is not None:
             self._write_and_reload(job, update, now_ms, is_of_pause=True)
         return update is not None

@@ -68,7 +68,7 @@ class LoadedStoredJob(PlannedJob):
 
     @property
     def has_limit(self) -> bool:
-        return not self.runs_however_late
+        return not self.runs_however_late and self.options.max_wait_ms is not None
 
     def takes_requests(self, state: JobState) -> bool:
         return self.version is not None
