@@ -3,6 +3,7 @@
 import random
 import re
 import time
+import timeit
 from collections import Counter
 
 import pytest
@@ -203,9 +204,9 @@ PIECES_OF_ERRORS = (
 
 
 def masking_time(text):
-    began = time.thread_time()
-    mask_secrets(f"{text}\n' \" (: ")  # The end makes each pattern search the text.
-    return time.thread_time() - began
+    """Return the CPU time without that of the garbage collector, which `timeit` turns off."""
+    searched = f"{text}\n' \" (: "  # This end makes each pattern search the text.
+    return timeit.timeit(lambda: mask_secrets(searched), timer=time.thread_time, number=1)
 
 
 @pytest.mark.slow
