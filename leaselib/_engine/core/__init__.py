@@ -40,7 +40,7 @@ Each module in this table imports only from the rows above its own:
 | `stored_poll` | finding the stored jobs to load |
 | `fleet` | presence reports, registration, operator actions and the overdue scan election |
 | `overlap` | splitting a backlog between two batches, so that the instance works while the store does |
-| `rewind_watch` | noticing that the store has gone back in time |
+| `rewind_watch` | noticing that the store has lost its recent data |
 | `coordinator` | building batches and routing responses |
 
 The glossary in `docs/architecture.md` lists terms such as shard, source and settled. Each shard has its own

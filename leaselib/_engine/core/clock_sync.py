@@ -17,7 +17,7 @@ from leaselib.errors import StoreError
 
 WALL_CLOCK_STEP_MS = 200
 """If the wall clock moves this far against the boot clock, the store's clock may have been set as well."""
-MIN_REWIND_MS = 10_000
+MIN_SETBACK_MS = 10_000
 """If the store's clock is set back by more than this, the waiting stored jobs are loaded to correct their due times.
 
 After a smaller step, they wait for the clock to catch up.
@@ -81,11 +81,11 @@ class ClockSync:
         step_ms = self._clock.add_sample(sent_ms, now_ms, store_ms)
         core.instance.attendance.mark_attended(core.store_ms(now_ms))
         if step_ms < 0:
-            self._rewind(now_ms)
-        if step_ms < -MIN_REWIND_MS:
-            core.instance.on_clock_set_back(store_ms)
+            self._follow_setback(now_ms)
+        if step_ms < -MIN_SETBACK_MS:
+            core.instance.on_setback(store_ms)
 
-    def _rewind(self, now_ms: int) -> None:
+    def _follow_setback(self, now_ms: int) -> None:
         """Plan all jobs again after the store's clock was set back.
 
         Slots before the planned ones may be in the future again. Leases may end too far ahead, until a claim makes the
@@ -94,7 +94,7 @@ class ClockSync:
         core = self._core
         core.awake_since_ms = min(core.awake_since_ms, core.store_ms(now_ms))
         for job in core.jobs.values():
-            job.rewind(core.store_ms(now_ms))
+            job.follow_setback(core.store_ms(now_ms))
         self._replan(core.jobs, now_ms)
 
     def _replan(self, names: Collection[str], now_ms: int) -> None:

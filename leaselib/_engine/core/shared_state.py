@@ -104,8 +104,8 @@ class InstanceState:
     """The last pause of each handler, as of the latest poll."""
     load_backoffs: Backoffs = field(init=False)
     """The stored jobs that could not be loaded. The scans for due jobs skip each until its backoff ends."""
-    rewound_jobs: set[str] = field(default_factory=set, init=False)
-    """The stored jobs that `stored_poll.rewind` has yet to read. No poll finds them, so the loader must try again."""
+    unread_after_setback: set[str] = field(default_factory=set, init=False)
+    """The stored jobs that `stored_poll.setback` has yet to read. No poll finds them, so the loader must try again."""
     enqueued: dict[str, str] = field(default_factory=dict)
     """By handler, the first job that this process has enqueued without a delay since the last poll."""
     prompt_slots: dict[str, int] = field(default_factory=dict)
@@ -139,7 +139,7 @@ class InstanceState:
     # The polls set these three callbacks.
     on_report_changed: Callable[[], None] = _nobody_listens  # Brings the next presence report forward.
     on_stored_jobs_changed: Callable[[], None] = _nobody_listens  # Brings the next poll for stored jobs forward.
-    on_clock_set_back: Callable[[int], None] = _nobody_listens  # Starts to correct the due times of stored jobs.
+    on_setback: Callable[[int], None] = _nobody_listens  # Starts to correct the due times of stored jobs.
 
     on_unsent_alerts: Callable[[], None] | None = None
     """Called when alerts are waiting in the store. It must not block. If it is None, the instance does not look."""

@@ -5,7 +5,7 @@ import pytest
 from leaselib import At, Every
 from leaselib._engine.core import shared_state
 from leaselib._engine.core.stored_poll import due_scan, unfinished_jobs
-from leaselib._engine.core.stored_poll.rewind import StoredJobRewind
+from leaselib._engine.core.stored_poll.setback import SetbackPass
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request
@@ -124,12 +124,12 @@ def test_page_of_an_earlier_pass_does_not_end_the_pass_after_a_second_step_of_th
     world.store.put_job("job", "send", Every(60))
     a = worker(world)
     world.advance(100)
-    rewind = StoredJobRewind(a.coordinator.instance)
-    rewind.begin(START_MS + 5 * MINUTE_MS)
-    a.decide(lambda _: rewind.step())
-    rewind.begin(START_MS)
+    setback_pass = SetbackPass(a.coordinator.instance)
+    setback_pass.begin(START_MS + 5 * MINUTE_MS)
+    a.decide(lambda _: setback_pass.step())
+    setback_pass.begin(START_MS)
     world.advance(10)
-    a.decide(lambda _: rewind.step())
+    a.decide(lambda _: setback_pass.step())
     world.advance(10)
     assert loaded(world) == ["job"]
 

@@ -174,7 +174,7 @@ class CodeJob(PlannedJob):
             self.planning.unsettled_from_ms = slot_ms + 1
             self._first_latest_ms = None
 
-    def rewind(self, store_ms: int) -> None:
+    def follow_setback(self, store_ms: int) -> None:
         """Move the job's remembered times back, after the store's clock has been set back to `store_ms`."""
         if self.is_loaded:
             self.planning.unsettled_from_ms = store_ms + 1

@@ -186,7 +186,7 @@ class JobLoader:
         if self._instance.open_rewinds:
             self._core.mark_stale([state.job])  # The store may have forgotten that the job has run.
             return
-        self._instance.rewound_jobs.discard(state.job)
+        self._instance.unread_after_setback.discard(state.job)
         if not self._planning.confirm(state):
             return  # This instance has a pending write to the job's record, so the state is outdated.
         if self._new_job_hold.update_record(state, now_ms, hold_read_for):
@@ -210,10 +210,10 @@ class JobLoader:
         if job is None:  # Usually a stored job that is not loaded yet.
             is_new_problem = self._back_off(name, f"cannot be loaded: {error}", now_ms)
             if not error.transient:
-                self._instance.rewound_jobs.discard(name)
+                self._instance.unread_after_setback.discard(name)
                 if is_new_problem:
                     core.effects.emit("store_error", job=name, reason="malformed", error=str(error))
-            self._retry_if_rewound(name, now_ms)
+            self._retry_after_setback(name, now_ms)
         elif error.transient and core.health.main.is_down:  # The outage has its own event and its own backoff.
             core.mark_stale([name])
         else:
@@ -314,9 +314,9 @@ class JobLoader:
         for name in [name for name in core.stale_jobs if name not in core.jobs]:
             del core.stale_jobs[name]
             self._instance.load_backoffs.add(name, now_ms)
-            self._retry_if_rewound(name, now_ms)
+            self._retry_after_setback(name, now_ms)
 
-    def _retry_if_rewound(self, name: str, now_ms: int) -> None:
+    def _retry_after_setback(self, name: str, now_ms: int) -> None:
         """Read a stored job again later if its due time may be too far ahead for the poll to find it."""
-        if name in self._instance.rewound_jobs:
+        if name in self._instance.unread_after_setback:
             self._core.reload_timers.push(name, now_ms + self._core.timing.max_job_retry_ms)

@@ -100,7 +100,7 @@ class LoadedStoredJob(PlannedJob):
     def on_claim_outdated(self, slot_ms: int, outcome: str) -> None:
         """Do nothing: the record alone says which slot is due."""
 
-    def rewind(self, store_ms: int) -> None:
+    def follow_setback(self, store_ms: int) -> None:
         """Do nothing: the record alone says which slot is due."""
 
     def awaits_other_claim(self) -> bool:

@@ -258,7 +258,7 @@ class LoadedJob(abc.ABC):
         """Update the job after a refusal that did not settle the slot, before the job is planned again."""
 
     @abc.abstractmethod
-    def rewind(self, store_ms: int) -> None:
+    def follow_setback(self, store_ms: int) -> None:
         """Reset the job's remembered times after the store's clock has been set back to `store_ms`."""
 
 

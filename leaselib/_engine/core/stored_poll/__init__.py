@@ -6,5 +6,5 @@
 | `due_jobs`, `due_scan` | Which jobs are due soon? The first covers all handlers, and the second one of them. |
 | `pause_reading` | Which handlers are paused? |
 | `unfinished_jobs` | Which jobs are running, and which have a dead run? |
-| `rewind` | Which due times are wrong, after the store's clock was set back? |
+| `setback` | Which due times are wrong, after the store's clock was set back? |
 """

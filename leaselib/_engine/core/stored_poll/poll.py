@@ -2,7 +2,7 @@
 
 The instance periodically sends a batch of queries, which is called a *round*. It asks for the due jobs, the paused
 handlers and the jobs with a dead run. If needed, it also asks for the running jobs. After the store's clock was set
-back, the next rounds also load the waiting jobs to correct their due times, which is called a *rewind*.
+back, the next rounds also load the waiting jobs to correct their due times. See `setback`.
 
 A *scan* loads about as many due jobs of one handler as can start soon. If more are due, it continues between rounds.
 
@@ -14,7 +14,7 @@ from leaselib._engine.core.shared_state import InstanceState
 from leaselib._engine.core.state.job import LoadedJob
 from leaselib._engine.core.stored_poll.due_jobs import DueJobs
 from leaselib._engine.core.stored_poll.pause_reading import read_handler_pauses
-from leaselib._engine.core.stored_poll.rewind import StoredJobRewind
+from leaselib._engine.core.stored_poll.setback import SetbackPass
 from leaselib._engine.core.stored_poll.unfinished_jobs import AbandonedJobs, RunningJobs
 from leaselib._engine.core.timing import Timing
 from leaselib._leases.requests import FindJobs, FoundJobs
@@ -36,10 +36,10 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._due = DueJobs(instance)
         self._running = RunningJobs(instance)
         self._abandoned = AbandonedJobs(instance)
-        self._rewind = StoredJobRewind(instance)
+        self._setback_pass = SetbackPass(instance)
         self._started_late = False
         instance.on_stored_jobs_changed = self.bring_forward
-        instance.on_clock_set_back = self._rewind.begin
+        instance.on_setback = self._setback_pass.begin
 
     # When a round starts
 
@@ -82,7 +82,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         read_handler_pauses(self._instance)
         if self._may_have_missed_running_jobs():
             self._running.read()
-        self._rewind.step()
+        self._setback_pass.step()
         super().start_round(late_ms, now_ms)
 
     def _may_have_missed_running_jobs(self) -> bool:

@@ -51,7 +51,7 @@ def clean_up(scan: Scan) -> None:
             step(scan)
 
 
-def _rewind(job: DefinedJob, now_ms: int) -> MetadataChanges:
+def _correct_due_time(job: DefinedJob, now_ms: int) -> MetadataChanges:
     """Return the change that moves a job's due time back, if that time skips slots of the schedule in effect.
 
     Suppose that a deploy changes a job from daily to hourly, and an old instance makes one more claim. That claim sets
@@ -114,7 +114,7 @@ def _clean_up_jobs(scan: Scan, names: list[str]) -> None:
             changes = hiding(job.state.metadata, scan.now_ms)
         else:
             obsolete_keys = _obsolete_registrations(job, scan.fleet, scan.now_ms)
-            changes = _rewind(job, scan.now_ms) | removal(obsolete_keys)
+            changes = _correct_due_time(job, scan.now_ms) | removal(obsolete_keys)
         updates.append((job, changes))
     scan.update(updates)
 

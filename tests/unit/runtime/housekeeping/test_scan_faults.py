@@ -177,7 +177,7 @@ def test_new_instance_gets_time_to_start_an_old_one_off(scripted):
     ],
 )
 def test_due_time_moves_back_only_for_a_job_in_code_that_has_a_slot_left(state, changes):
-    assert tidying._rewind(define(state, Fleet([])), NOW) == changes
+    assert tidying._correct_due_time(define(state, Fleet([])), NOW) == changes
 
 
 @pytest.mark.parametrize(

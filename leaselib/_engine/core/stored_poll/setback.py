@@ -1,4 +1,4 @@
-"""Revisits the waiting stored jobs after the store's clock was set back.
+"""Revisits the waiting stored jobs after a *setback*, in which the store's clock was set back.
 
 Runs that started while the clock was ahead have moved their jobs' due slots into the future, where no poll finds them.
 Loading such a job corrects its due slot. The indexes cannot tell it from other waiting jobs, so all of them are loaded,
@@ -15,7 +15,7 @@ from leaselib._leases.requests import FindJobs, FoundJobs, IndexedJob
 PAGE_SIZE = 200
 
 
-class StoredJobRewind:
+class SetbackPass:
     """A pass over the `due` index of each handler."""
 
     def __init__(self, instance: InstanceState) -> None:
@@ -41,7 +41,7 @@ class StoredJobRewind:
         new_jobs = [job for job in found.jobs if job not in self._loaded]
         self._loaded = found.jobs
         for _, name in new_jobs:
-            self._instance.rewound_jobs.add(name)
+            self._instance.unread_after_setback.add(name)
             self._instance.poll_core.load_job(name)
         if new_jobs:
             return
