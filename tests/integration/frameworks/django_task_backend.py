@@ -1,4 +1,4 @@
-"""What Django documents for a task backend. `test_django_tasks.py` runs this in its own process."""
+"""What Django documents for a task backend. `test_django_units.py` runs this in its own process."""
 
 import asyncio
 import json
@@ -6,6 +6,8 @@ import logging
 import pickle
 import sys
 import threading
+from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType, SimpleNamespace
 from unittest import mock
@@ -22,7 +24,7 @@ from django.utils import timezone
 from django.utils.datastructures import MultiValueDict
 from django.utils.json import normalize_json
 
-from leaselib import ConfigurationError, StoreError
+from leaselib import At, ConfigurationError, StoreError
 from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._jobs.config.options import OPTION_NAMES
 from leaselib.testing import Simulation
@@ -372,7 +374,13 @@ def test_discarded_task_fails_without_an_error_in_the_log(simulation, caplog):
 
 @pytest.mark.parametrize(
     ("options", "message"),
-    [({"max_runtme": 5}, "max_runtime"), ({"replace": True}, "replace"), ([], "a list"), ({"a.b": 5}, "'a.b'")],
+    [
+        ({"max_runtme": 5}, "max_runtime"),
+        ({"replace": True}, "replace"),
+        ([], "a list"),
+        ({"a.b": 5}, "'a.b'"),
+        ({1: 2}, "str keys"),
+    ],
 )
 def test_invalid_options_name_the_setting(options, message):
     with (
@@ -489,3 +497,68 @@ def test_late_event_sends_a_signal_only_for_a_stored_run_that_it_has_ended(simul
     sent.clear()
     handlers._on_end_of_attempt(event)
     assert len(sent) == count
+
+
+def test_success_is_signalled_even_if_its_attempt_was_dropped_from_memory(simulation, sent):
+    with mock.patch.object(handlers, "QUEUE_SIZE", 0), mock.patch.dict(handlers._attempts, clear=True):
+        after(simulation, echo.enqueue())
+    assert sent[-1] == ("finished", "SUCCESSFUL", "SUCCESSFUL", "NoneType")
+
+
+def test_jobs_that_are_no_tasks_or_are_gone_send_no_signal(simulation, sent):
+    for handler in ("plain", echo.module_path):
+        event = mock.Mock(job="gone", handler=handler)
+        event.name = "success"
+        handlers._on_end_of_attempt(event)
+    assert sent == []
+
+
+@pytest.mark.parametrize("function", [echo, return_unstorable])
+def test_task_fails_if_its_commit_does(simulation, sent, function):
+    @contextmanager
+    def failing_commit():
+        yield
+        raise LookupError("no commit")
+
+    with override_settings(TASKS={"default": {"BACKEND": BACKEND, "OPTIONS": {"around": failing_commit}}}):
+        (error,) = after(simulation, function.enqueue("object")).errors
+    assert error.exception_class is LookupError
+    assert "no commit" in error.traceback
+    assert sent[-1][:3] == ("finished", "FAILED", "FAILED")
+
+
+def test_discard_lowers_only_the_level_of_errors(simulation, caplog):
+    def receive(**_):
+        logging.getLogger("django.tasks").warning("From a receiver")
+
+    signals.task_finished.connect(receive)
+    try:
+        with override_settings(TASKS={"default": {"BACKEND": BACKEND, "OPTIONS": {"discard_on": KeyError}}}):
+            after(simulation, fail.enqueue("plain"))
+    finally:
+        signals.task_finished.disconnect(receive)
+    assert ("django.tasks", logging.WARNING, "From a receiver") in caplog.record_tuples
+
+
+def test_task_that_is_defined_again_replaces_its_handler(simulation):
+    for value in ("old", "new"):
+
+        def function(value=value):
+            return value
+
+        function.__qualname__ = "reloaded"
+        assert after(simulation, task(function).enqueue()).return_value == value
+
+
+def test_job_that_was_given_another_handler_has_no_result(simulation):
+    result = echo.enqueue()
+    scheduler.put_job(next(scheduler.find_jobs()).name, "other", At("2100-01-01T00:00Z"))
+    with pytest.raises(TaskResultDoesNotExist):
+        result.refresh()
+
+
+def test_unreadable_job_is_an_error_and_no_missing_result(simulation):
+    result = echo.enqueue()
+    unreadable = replace(scheduler.view(next(scheduler.find_jobs()).name), error="Its record is malformed.")
+    with mock.patch.object(scheduler, "view", return_value=unreadable), pytest.raises(StoreError, match="malformed"):
+        result.refresh()

@@ -2,7 +2,6 @@
 
 import os
 import signal
-from pathlib import Path
 
 import pytest
 
@@ -43,13 +42,6 @@ def project(tmp_path):
 
 def shell(project, code, **options):
     return project.run("django", "shell", "--no-imports", "-c", code, **options)
-
-
-def test_backend_does_what_django_documents(project):
-    del project.environment["DJANGO_SETTINGS_MODULE"]
-    project.environment.update(PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTEST_ADDOPTS="", TZ="Asia/Tokyo")
-    project.write("shop_tests.py", Path(__file__).with_name("django_task_backend.py").read_text("utf-8"))
-    assert " passed" in project.run("pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "shop_tests.py")
 
 
 def test_tasks_are_found_in_each_form_and_other_modules_are_left_alone(project):

@@ -13,6 +13,7 @@ import pytest
 
 REPORT = "nested-tests.jsonl"
 SELECTION = os.environ.get("LEASELIB_TEST_NESTED", "")
+_OUTER_TEST = os.environ.get("PYTEST_CURRENT_TEST", "")
 
 
 def run_pytest(subtests, project, *arguments, timeout=240):
@@ -53,6 +54,12 @@ def _record(test_id, failure=""):
 
 def pytest_collection_modifyitems(items):
     items[:] = [item for item in items if SELECTION in item.nodeid]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call():
+    """Name the outer test to tools that record which test reaches a line. A nested ID cannot be run by itself."""
+    os.environ["PYTEST_CURRENT_TEST"] = _OUTER_TEST
 
 
 def pytest_runtest_logreport(report):

@@ -241,9 +241,12 @@ def _on_end_of_attempt(event: Event) -> None:
     if event.name == "success" and attempt is not None and attempt.has_value:
         _send_finished(results.finish(attempt.result, TaskResultStatus.SUCCESSFUL, event.at, attempt.value), None)
         return
-    result, last_run = handler.read(str(event.job)) or (None, None)
+    found = handler.read(str(event.job))
+    if found is None:
+        return
+    result, last_run = found
     # If this listener is slow, a later try may have ended meanwhile. The event of that try sends the signal.
-    if result is not None and result.is_finished and last_run is not None and last_run.slot == event.slot:
+    if result.is_finished and last_run is not None and last_run.slot == event.slot:
         with _is_reporting_discard.set(event.reason == "discarded"):
             _send_finished(result, None if attempt is None else attempt.error)
 
