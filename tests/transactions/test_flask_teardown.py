@@ -240,6 +240,19 @@ def test_drivers_own_connection_fails_the_run_only_by_its_commit(site, driver, e
     assert (error is None) == (ending == "failed rollback")
 
 
+@pytest.mark.parametrize(
+    "tear_down",
+    [lambda db: flask.g.never_opened.commit(), lambda db: db.commit() if flask.g.get("is_dirty") else db.rollback()],
+    ids=["no connection", "rollback"],
+)
+def test_error_beside_a_commit_in_its_line_is_only_logged(site, tear_down, caplog):
+    connection = sqlite3.connect(":memory:")
+    connection.close()
+    site.tear_down = lambda: tear_down(connection)
+    assert site.run(lambda: None) == [None]
+    assert "Could not tear down" in caplog.text
+
+
 WITHOUT_FLASK_SQLALCHEMY = """
 import flask
 from leaselib import Scheduler

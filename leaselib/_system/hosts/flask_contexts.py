@@ -8,13 +8,14 @@ Flask-SQLAlchemy finds its session by the `id()` of the application context. Wit
 context at the same address would inherit the session, with its uncommitted rows.
 """
 
+import linecache
 import re
 import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, suppress
 from contextvars import Context, copy_context
 from functools import partial
-from traceback import extract_tb, walk_tb
+from traceback import FrameSummary, extract_tb, walk_tb
 from typing import Any
 
 from leaselib._system.hosts import flask_sessions
@@ -22,7 +23,7 @@ from leaselib._system.hosts.internals import best_effort
 from leaselib._util.logs import get_logger
 from leaselib.errors import StoreError
 
-_COMMIT = re.compile(r"""\.commit\(|["']COMMIT\b""", re.IGNORECASE)
+_COMMIT = re.compile(rb"""\bcommit\(|["']COMMIT\b""", re.IGNORECASE)
 
 _log = get_logger("leaselib.engine")
 
@@ -73,18 +74,24 @@ def _tear_down(pop: Callable[[], object], call_error: BaseException | None) -> E
 def _is_from_other_commit(error: BaseException | None, has_session_events: bool) -> bool:
     """Return whether an error comes from, or follows, a failed `commit()` that the events of sessions do not judge.
 
-    A driver's connection has no events, so its commit is assumed to have changes. The `commit` of sqlite3 and psycopg2
-    has no frame either, so the traceback shows it only in the caller's line.
+    A driver's connection has no events, so its commit is assumed to have changes.
     """
     while error is not None:
         modules = [frame.f_globals.get("__name__") for frame, _ in walk_tb(error.__traceback__)]
         # A StoreError means that the session has committed its rows, but that its jobs may be lost.
         if has_session_events and "sqlalchemy.orm.session" in modules and not isinstance(error, StoreError):
             error = getattr(error, "orig", None) or error  # Also skip the driver's error that SQLAlchemy has wrapped.
-        elif any(_COMMIT.search(frame.line or "") for frame in extract_tb(error.__traceback__)):
+        elif any(_is_in_commit(frame) for frame in extract_tb(error.__traceback__)):
             return True
         error = error.__context__
     return False
+
+
+def _is_in_commit(frame: FrameSummary) -> bool:
+    """Return whether a frame has failed in a call of `commit`, which in sqlite3 and psycopg2 has no frame itself."""
+    line = linecache.getline(frame.filename, frame.lineno or 0).encode()
+    failed_expression = line[frame.colno : frame.end_colno if frame.end_lineno == frame.lineno else None]
+    return _COMMIT.search(failed_expression) is not None
 
 
 @best_effort("Flask-SQLAlchemy", "discard a session after a failed teardown")
