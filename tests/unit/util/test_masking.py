@@ -161,6 +161,7 @@ def test_values_of_a_failed_sql_statement_are_not_stored(rows, columns, form):
         ("Key (lower(mail))=(a (b)) already exists.\nNext", "Key (lower(mail))=(***) already exists.\nNext"),
         ('Key (code)=(a1) is not present in table "codes".', 'Key (code)=(***) is not present in table "codes".'),
         ("DETAIL:  Failing row contains (1, cut off", "DETAIL:  Failing row contains (***"),
+        ('invalid value "x" for "age" in row 7\nNext', 'invalid value "***" for "age" in row 7\nNext'),
         ("LINE 2: a', b\n           ^\nHINT:  Add a cast.", "LINE 2: ***\nHINT:  Add a cast."),
         ('date/time field value out of range: "a" b, cut off', 'date/time field value out of range: "***'),
         (
