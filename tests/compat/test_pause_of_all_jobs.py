@@ -98,6 +98,8 @@ def test_previous_release_can_end_an_unfinished_pause(store, old_command):
         (["old", "new"], "old", "new"),
         pytest.param(["old", "new"], "new", "new", marks=pytest.mark.release),
         pytest.param(["old"], "new", "new", marks=pytest.mark.release),
+        pytest.param(["new"], "old", "new", marks=pytest.mark.release),
+        pytest.param(["new"], "old", "timed", marks=pytest.mark.release),
         pytest.param(["new"], "2.1", "new", marks=pytest.mark.release),
         pytest.param(["new"], "2.1", "timed", marks=pytest.mark.release),
         pytest.param(["old", "new"], "new", "old", marks=pytest.mark.release),

@@ -39,7 +39,7 @@ def start_gap_ms(rate: object) -> float:
 
 def _parse_count(text: str) -> float:
     """Parse a number that may have commas between its thousands, as providers write their quotas."""
-    if re.fullmatch(r"[1-9]\d{0,2}\.\d\d0", text):  # Python prints no float with such a last zero.
+    if re.fullmatch(r"[1-9]\d{0,2}\.\d\d0", text):  # Refuse 1.500, whose dot may separate thousands.
         raise ParseError(f"The dot is ambiguous; write {text.replace('.', '')} or {float(text):g}.")
     has_thousands = re.fullmatch(r"[1-9]\d{0,2}(?:,\d{3})+", text)
     return float(parse_number(text.replace(",", "") if has_thousands else text))

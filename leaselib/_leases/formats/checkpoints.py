@@ -88,7 +88,7 @@ def decode_value(text: str) -> Any:
     return _with_types(json.loads(text))
 
 
-def is_position(checkpoint: str | None) -> bool:
+def is_resumable(checkpoint: str | None) -> bool:
     """Return whether there is a checkpoint to continue from. A handler clears its checkpoint by saving None."""
     return checkpoint not in (None, "null")
 

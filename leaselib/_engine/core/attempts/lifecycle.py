@@ -18,7 +18,7 @@ from leaselib._engine.core.shared_state import CoreState
 from leaselib._engine.core.state.attempt import ActiveAttempt, AttemptState, TransactionState
 from leaselib._engine.core.state.job import Claim, LoadedJob
 from leaselib._leases.enums import EventReason
-from leaselib._leases.formats.checkpoints import encode_payload, is_position
+from leaselib._leases.formats.checkpoints import encode_payload, is_resumable
 from leaselib._leases.records import JobState, RunRecord, truncate_error
 from leaselib._leases.requests import AnyRequest, Finish, GetRun, HeartbeatResponse, Release
 from leaselib._leases.run_input import RERUN_INPUT_PREFIX
@@ -184,7 +184,7 @@ class AttemptLifecycle:
         attempt.ending.error = None if error is None else truncate_error(error)
         attempt.ending.trace = trace
         if trace is not None:
-            attempt.ending.describe_failure(has_checkpoint=is_position(attempt.latest_checkpoint))
+            attempt.ending.describe_failure(has_checkpoint=is_resumable(attempt.latest_checkpoint))
         if ran:
             attempt.ending.duration_ms = now_ms - attempt.started_ms
             attempt.job.runs.last_duration_ms = attempt.ending.duration_ms

@@ -17,7 +17,7 @@ from leaselib._jobs.definitions.registry import VERSION_LENGTH
 from leaselib._jobs.missing import edits
 from leaselib._jobs.one_offs import later_tries, withdrawals
 from leaselib._jobs.one_offs.later_tries import Step
-from leaselib._leases.formats.checkpoints import is_position
+from leaselib._leases.formats.checkpoints import is_resumable
 from leaselib._leases.metadata import MetadataChanges
 from leaselib._leases.records import JobState, truncate_error
 from leaselib._leases.requests import GetJobStates, UpdateJobMetadata
@@ -108,14 +108,14 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         current = later_tries.stored_run(state, slot_ms)
         if current is None or attempt.ending.error is None or cancel_if_unwanted(attempt, state):
             return
-        attempt.ending.describe_failure(has_checkpoint=is_position(later_tries.checkpoint_of_run(state, self._run)))
+        attempt.ending.describe_failure(has_checkpoint=is_resumable(later_tries.checkpoint_of_run(state, self._run)))
         if self._policy is None:
             # Report this failure even if the job was moved, or a debounced job could fail unnoticed while it is busy.
             return
         next_try = later_tries.waiting_try(state)
         if next_try is not None and next_try.failed_ms == slot_ms:
             kept = later_tries.checkpoint_for_try(state, current_definition(state))
-            self._annotate("another try follows", has_next_try=True, next_try_resumes=is_position(kept))
+            self._annotate("another try follows", has_next_try=True, next_try_resumes=is_resumable(kept))
             attempt.ending.follow_up = clear_failed_flag(state)
             if next_try.number == 2:
                 self._core.instance.note_failed_first_try(attempt.job.source, self._run)
