@@ -166,7 +166,7 @@ def test_function_without_an_answer_neither_discards_nor_retries(caplog, option,
     ("retry_on", "discard_on", "is_refused"),
     [
         (InvalidError, OSError, True),
-        (OSError, OSError, True),
+        (OSError, OSError, False),
         ((KeyError, InvalidError), (ValueError, OSError), True),
         ([KeyError, OSError], Exception, True),
         (OSError, InvalidError, False),

@@ -89,18 +89,15 @@ def handler_retry_rule(on: Any, tries: int | None, delay: Duration | None) -> Re
 def discard_test(discard_on: Any, retry_on: Any) -> ErrorTest | None:
     """Return the test for a handler's `discard_on`.
 
-    Raise ConfigurationError if it would silently discard the errors of a class that `retry_on` names.
+    Raise ConfigurationError if it names a base class of one in `retry_on`, whose errors it would silently discard.
     """
     if discard_on is None:
         return None
     test = error_test("discard_on", discard_on)
-    discarded, retried = _exception_classes(discard_on), _exception_classes(retry_on)
-    # `discard_on` never matches `Aborted`, so a try still follows that one.
-    overridden = [kind for kind in retried if issubclass(kind, discarded) and kind is not Aborted]
-    for kind in overridden:
-        # `retry_on=NETWORK_ERRORS, discard_on=OneOfThem` is deliberate, because it names that very class.
-        is_deliberate = kind in discarded and len(overridden) < len(retried)
-        if not is_deliberate:
+    discarded = _exception_classes(discard_on)
+    for kind in _exception_classes(retry_on):
+        is_hidden_by_base_class = issubclass(kind, discarded) and kind not in discarded
+        if is_hidden_by_base_class and kind is not Aborted:  # `discard_on` never matches `Aborted`.
             raise ConfigurationError(
                 f"retry_on names {kind.__name__}, but discard_on matches that class too and overrides retry_on, so no "
                 "try would follow. Narrow discard_on, or make it a function that returns False for that class."
