@@ -242,10 +242,14 @@ def test_drivers_own_connection_fails_the_run_only_by_its_commit(site, driver, e
 
 @pytest.mark.parametrize(
     "tear_down",
-    [lambda db: flask.g.never_opened.commit(), lambda db: db.commit() if flask.g.get("is_dirty") else db.rollback()],
-    ids=["no connection", "rollback"],
+    [
+        lambda db: flask.g.never_opened.commit(),
+        lambda db: db.commit() if flask.g.get("is_dirty") else db.rollback(),
+        lambda db: mock.Mock(**{"commit.side_effect": OSError}).commit(),
+    ],
+    ids=["no connection", "rollback", "search index"],
 )
-def test_error_beside_a_commit_in_its_line_is_only_logged(site, tear_down, caplog):
+def test_error_that_only_resembles_a_failed_commit_is_logged(site, tear_down, caplog):
     connection = sqlite3.connect(":memory:")
     connection.close()
     site.tear_down = lambda: tear_down(connection)

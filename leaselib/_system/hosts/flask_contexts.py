@@ -81,10 +81,16 @@ def _is_from_other_commit(error: BaseException | None, has_session_events: bool)
         # A StoreError means that the session has committed its rows, but that its jobs may be lost.
         if has_session_events and "sqlalchemy.orm.session" in modules and not isinstance(error, StoreError):
             error = getattr(error, "orig", None) or error  # Also skip the driver's error that SQLAlchemy has wrapped.
-        elif any(_is_in_commit(frame) for frame in extract_tb(error.__traceback__)):
+        elif _is_of_a_database(error) and any(map(_is_in_commit, extract_tb(error.__traceback__))):
             return True
         error = error.__context__
     return False
+
+
+def _is_of_a_database(error: BaseException) -> bool:
+    """Recognize a driver's error by the names of PEP 249. An application's own `commit` may also clear a cache."""
+    names = {kind.__name__ for kind in type(error).__mro__}
+    return isinstance(error, StoreError) or not names.isdisjoint(("DatabaseError", "InterfaceError"))
 
 
 def _is_in_commit(frame: FrameSummary) -> bool:
