@@ -233,6 +233,17 @@ def test_checkpoint_follows_the_session(site, ending):
     assert context.checkpoints == (["first", "second"] if ending == "commit" else ["first"])
 
 
+@pytest.mark.parametrize("ending", ["commit", "rollback"])
+def test_reset_of_the_checkpoint_outlasts_any_end_of_the_session(site, ending):
+    context = FakeContext()
+    context.checkpoint("first")
+    site.execute()
+    context.checkpoint("second")
+    context.checkpoint(None, flush=True)
+    getattr(site.db.session, ending)()
+    assert (context.checkpoints[-1], "second" in context.checkpoints) == (None, False)
+
+
 def test_loop_that_assigns_the_same_values_compares_each_object_once_and_sees_a_later_edit(site):
     site.db.session.add_all(site.Order(id=number, total=1) for number in range(2, 151))
     site.db.session.commit()
