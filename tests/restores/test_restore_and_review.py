@@ -298,7 +298,7 @@ def test_pause_after_a_rewind_outlasts_an_interrupted_restore(site, monkeypatch)
     for limit in count():
         site.store._data = copy.deepcopy(original)
         code = site.interrupted(monkeypatch, "restore backup.jsonl --rewound --yes", limit)
-        site.records.set_time(5, 31)  # The turn of the interrupted import expires.
+        site.records.set_time(5, 31)  # The lock of the interrupted import expires.
         site.cli("restore backup.jsonl --rewound --yes")
         site.cli("review digest --upcoming --release")
         assert site.store.get_job("digest").paused, limit
@@ -400,7 +400,7 @@ def test_restore_can_be_interrupted_before_any_request(site, monkeypatch, argume
     for limit in count():
         site.store._data = copy.deepcopy(original)
         code = site.interrupted(monkeypatch, f"restore {arguments} --yes", limit)
-        site.records.set_time(5, 31)  # The turn of the interrupted import expires.
+        site.records.set_time(5, 31)  # The lock of the interrupted import expires.
         site.cli(f"restore {arguments} --yes")
         assert site.state() == expected, limit
         site.records.set_time(5, 30)

@@ -173,11 +173,11 @@ def find_lost(site):
 
 
 def find_starved(site):
-    turn_s = TRIPS_PER_ALERT * site.reply_s + max(channel.call_s for channel in site.channels) + 1
-    if site.calls and site.calls[0].at_s > min(site.first_failure_s.values()) + 2 * turn_s:
+    alert_s = TRIPS_PER_ALERT * site.reply_s + max(channel.call_s for channel in site.channels) + 1
+    if site.calls and site.calls[0].at_s > min(site.first_failure_s.values()) + 2 * alert_s:
         yield f"starved: the first call came at {site.calls[0].at_s:.0f} s"
 
-    round_s = min(len(site.jobs), 11) * len(site.channels) * turn_s
+    round_s = min(len(site.jobs), 11) * len(site.channels) * alert_s
     restarts_s = len(site.stops_s) * (STOP_TIMEOUT_S + RESERVATION_S + round_s)
     for channel in site.channels:
         retries_s = 2 * channel.repaired_s + 60 + round_s if channel.repaired_s else 0

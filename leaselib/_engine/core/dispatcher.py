@@ -1,8 +1,8 @@
 """Decides which claim gets the next free thread.
 
 Threads are shared fairly between sources. A *source* is the stored jobs of one handler, or all jobs in code together.
-So an instance with two handlers and ten jobs in code has three sources. A source takes a *turn* when one of its claims
-is sent.
+So an instance with two handlers and ten jobs in code has three sources. Each claim that is sent counts as a *pick* of
+its source.
 
 A *lane* holds the claims of one shard that are waiting for a thread. All lanes share the instance's threads.
 
@@ -10,19 +10,19 @@ A waiting claim has a *ticket*, a serial number that its entry in the lane's hea
 clears its ticket, which is cheaper than searching the heap. An entry whose ticket no longer matches is ignored.
 
 A takeover goes first, and then a manual run for which a caller is waiting. Otherwise the thread goes to the source
-with the fewest threads, and sources take turns on a tie. Within a source, the oldest slot goes first, and claims that
-keep failing go last. A claim *keeps failing* if the store has answered it with an error twice.
+with the fewest threads, and on a tie to the one that was picked longest ago. Within a source, the oldest slot goes
+first, and claims that keep failing go last. A claim *keeps failing* if the store has answered it with an error twice.
 
 Two more rules keep a source's long runs from using up the share of its other jobs. Suppose that an instance has 4
 threads, and that two long exports, both jobs in code, hold 2 of them. A handler with a backlog of mails would then get
 every thread that becomes free.
 
-- While all of a source's threads have long runs, its short jobs get *extra turns*, as if they were a source without
-  threads. So a quick job in code still starts. The source gets no further extra turn while that job runs, so the other
+- While all of a source's threads have long runs, its short jobs get *extra picks*, as if they were a source without
+  threads. So a quick job in code still starts. The source gets no further extra pick while that job runs, so the other
   sources lose at most one thread, even if the job turns out not to be short.
 - The jobs in code are unrelated to each other, so a third long one must not wait for the two exports. The jobs in code
-  are *owed a turn* once other sources have gone ahead of them as many times in a row as the instance has threads. So
-  after 4 mails have started on the other 2 threads, the third long job starts next. A fourth gets no such turn, because
+  are *owed a pick* once other sources have gone ahead of them as many times in a row as the instance has threads. So
+  after 4 mails have started on the other 2 threads, the third long job starts next. A fourth gets no such pick, because
   the jobs in code would then hold every thread.
 
 Only claims that could be sent now are kept here. All others wait on a timer, where they use up nobody's share.
@@ -49,10 +49,10 @@ SHORTAGE_MEMORY_MS = 10_000
 
 _Entry = tuple[int, bool, int, float, int, Claim]  # Urgency, keeps_failing, age, a random number, ticket and claim.
 _Rank = tuple[int, int, int, int]
-"""A source's place in the order: `(urgency, running, last_turn, age)`. The lowest rank gets the next thread.
+"""A source's place in the order: `(urgency, running, last_pick, age)`. The lowest rank gets the next thread.
 
 `urgency` is the `Urgency` of its first claim, and `age` is that claim's slot divided by `SAME_AGE_MS`. `running` is the
-number of threads that the source has, and `last_turn` is the serial number of its latest turn.
+number of threads that the source has, and `last_pick` is the serial number of its latest pick.
 """
 
 
@@ -89,7 +89,7 @@ class _Queue:
             return source.limit - source.running
         return source.room()
 
-    def has_short_turn(self) -> bool:
+    def may_get_extra_pick(self) -> bool:
         """Return whether a short job waits while all of the source's threads have long runs."""
         return bool(self.short) and self.source.running > 0 and self.source.running_short == 0
 
@@ -120,7 +120,7 @@ class Dispatcher:
         self._sources: dict[str, Source] = {}
         self._serials = itertools.count(1)
         self._code = self._source(CODE_SOURCE)
-        self._turns_ahead_of_code = 0  # How many turns in a row other sources have taken while a job in code waited.
+        self._picks_ahead_of_code = 0  # How many times in a row other sources were picked while a job in code waited.
 
     def set_limit(self, source: str, max_workers: int | None) -> Source:
         """Limit the threads of a source, and return it."""
@@ -177,7 +177,7 @@ class Dispatcher:
             return False
         self.discard(lane, claim)
         claim.is_short = claim.expects_short_run()
-        claim.is_extra_turn = False
+        claim.is_extra_pick = False
         claim.reservation = Reservation(self._capacity, source, is_short=claim.is_short)
         lane.granted.append(claim)
         return True
@@ -204,7 +204,7 @@ class Dispatcher:
     def take(self, lane: Lane, now_ms: int) -> Claim | None:
         """Return the shard's next claim with a thread reserved, or None if none can have one or other shards go first.
 
-        Call `count_turn` if the claim is then sent.
+        Call `count_pick` if the claim is then sent.
         """
         if lane.granted and (claim := _first_granted(lane)) is not None:
             lane.granted.remove(claim)
@@ -212,19 +212,19 @@ class Dispatcher:
         queue = self._next_queue(lane, now_ms)
         if queue is None:
             return None
-        is_extra_turn = queue.has_short_turn() and not self._has_regular_turn(queue, now_ms)
-        claim = next(iter(queue.short)) if is_extra_turn else queue.first()
+        is_extra_pick = queue.may_get_extra_pick() and not self._gets_regular_pick(queue, now_ms)
+        claim = next(iter(queue.short)) if is_extra_pick else queue.first()
         self.discard(lane, claim)
-        claim.is_extra_turn = is_extra_turn
+        claim.is_extra_pick = is_extra_pick
         claim.reservation = Reservation(self._capacity, queue.source, is_short=claim.is_short)
         return claim
 
-    def _has_regular_turn(self, queue: _Queue, now_ms: int) -> bool:
+    def _gets_regular_pick(self, queue: _Queue, now_ms: int) -> bool:
         """Return whether a source would get the next thread even without its short jobs."""
         rank = self._regular_rank(queue)
         urgency = rank[0]
-        if urgency < Urgency.IN_TURN:
-            return True  # Takeovers and awaited runs need no turn.
+        if urgency < Urgency.NORMAL:
+            return True  # Takeovers and awaited runs go first anyway.
         for lane in self.lanes:
             if not lane.is_responsive(now_ms):
                 continue
@@ -264,43 +264,43 @@ class Dispatcher:
         return eligible[0] if len(eligible) == 1 else min(eligible, key=self._rank, default=None)
 
     def _rank(self, queue: _Queue) -> _Rank:
-        """Return the better of the ranks for a regular turn and for a short job's extra turn."""
+        """Return the better of the ranks for a regular pick and for a short job's extra pick."""
         rank = self._regular_rank(queue)
-        if not queue.has_short_turn():
+        if not queue.may_get_extra_pick():
             return rank
         *_, age = rank
         running = 0  # A short job competes as if its source had no thread. See `_Rank` for the order.
-        return min(rank, (Urgency.IN_TURN, running, queue.source.last_any_turn, age))
+        return min(rank, (Urgency.NORMAL, running, queue.source.last_any_pick, age))
 
     def _regular_rank(self, queue: _Queue) -> _Rank:
         claim = queue.first()
         source = queue.source
         running = source.running
-        if source is self._code and self._is_code_owed_turn():
+        if source is self._code and self._is_code_owed_pick():
             running = -1  # Ahead even of the sources that have no thread.
-        return claim.urgency, running, source.last_turn, claim.slot_ms // SAME_AGE_MS
+        return claim.urgency, running, source.last_pick, claim.slot_ms // SAME_AGE_MS
 
-    def _is_code_owed_turn(self) -> bool:
-        has_waited_a_round = self._turns_ahead_of_code >= self._capacity.size
+    def _is_code_owed_pick(self) -> bool:
+        has_waited_a_round = self._picks_ahead_of_code >= self._capacity.size
         would_hold_every_thread = self._code.running + 1 >= self._code.limit
         return has_waited_a_round and not would_hold_every_thread
 
     def _has_worker_for(self, source: Source) -> bool:
         return self._capacity.free > 0 and source.room() > 0
 
-    def count_turn(self, claim: Claim) -> None:
-        """Count the turn of a claim that is being sent. One that expires or is deferred instead uses no turn."""
+    def count_pick(self, claim: Claim) -> None:
+        """Count a claim that is being sent as a pick of its source. One that expires or is deferred does not count."""
         source = self._sources[claim.run_job.source]
-        source.last_any_turn = next(self._serials)
-        if not claim.is_extra_turn:
-            source.last_turn = source.last_any_turn
+        source.last_any_pick = next(self._serials)
+        if not claim.is_extra_pick:
+            source.last_pick = source.last_any_pick
         elif source is self._code:
-            return  # A short job's turn must not use up the one that the other jobs in code are owed.
+            return  # A short job's pick must not use up the one that the other jobs in code are owed.
         is_code_waiting = source is not self._code and any(CODE_SOURCE in lane.queues for lane in self.lanes)
         if is_code_waiting:
-            self._turns_ahead_of_code += 1
+            self._picks_ahead_of_code += 1
         else:
-            self._turns_ahead_of_code = 0
+            self._picks_ahead_of_code = 0
 
     # Inspection
 

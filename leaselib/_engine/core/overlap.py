@@ -1,6 +1,6 @@
 """Decide when an instance splits its threads between two batches, so that it works while the store does.
 
-In a backlog of quick runs, the instance and a server would otherwise take turns. With the *overlap*, each batch has
+In a backlog of quick runs, the instance and a server would otherwise alternate. With the *overlap*, each batch has
 claims for half of the threads. While the server executes it, the instance starts the runs of the previous batch, and
 builds the *following* one. Each claim still has a free thread, and the server still has only one batch at a time.
 

@@ -93,7 +93,7 @@ class HintThread:
             return
         for hint in self._add_names(own_hints):
             engine.end_jitter(hint.job, hint.slot_ms)
-        # Do not name the jobs to the poll. It would load them ahead of their turn, and trust the hint's handler.
+        # Do not name the jobs to the poll. It would load them ahead of older due jobs, and trust the hint's handler.
         engine.poll_stored_jobs()
 
     def _add_names(self, hints: list[Hint]) -> list[Hint]:

@@ -68,8 +68,8 @@ class OverdueScans:
                         with self._group.lock:
                             self._emit(event, job=job, slot_ms=slot_ms, error=explanation, handler=handler)
                         self._has_emitted = True
-                # The instances take turns, so the check is not due if another one has made it recently.
-                is_capacity_check_due = not self._is_stopping() and capacity.take_turn()
+                # The instances share this check, so it is not due if another one has made it recently.
+                is_capacity_check_due = not self._is_stopping() and capacity.begin_if_due()
             self._has_warned = False
             if is_capacity_check_due:
                 self._check_capacity(capacity)

@@ -26,7 +26,7 @@ class HandlerLimits(NamedTuple):
 
     @property
     def explains_waiting(self) -> bool:
-        """Whether the handler's due jobs are only waiting for their turn, and so are not overdue."""
+        """Whether the handler's due jobs are only waiting for its limits, and so are not overdue."""
         return self.holds_back and not self.falls_behind
 
     def describe(self) -> str:

@@ -31,10 +31,10 @@ from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH, Rollin
 from leaselib._monitoring.reports.summary import Survey
 from leaselib._monitoring.reports.survey_selection import (
     Flagged,
+    interleave_kinds,
     jobs_to_watch,
     list_waiting_jobs,
     select_flagged,
-    take_in_turn,
 )
 from leaselib._monitoring.views import JobView
 from leaselib._util import clock
@@ -185,14 +185,14 @@ class _FlagSampler:
         for job in read_failed_jobs(listing, listing.read(unread)):
             causes[job.name] = cause_key(job.handler, job.error)
         self._causes = causes
-        return take_in_turn(causes, SAMPLE_LIMIT)
+        return interleave_kinds(causes, SAMPLE_LIMIT)
 
 
 def _choose_among_ranges(records: list[JobState]) -> list[JobState]:
     """Return the jobs with ranges or, if there are too many, some of each handler, with and without lost slots."""
     by_name = {record.job: record for record in records}
     kinds = {record.job: (record.facts.handler, bool(record.facts.lost_ranges)) for record in records}
-    return [by_name[name] for name in take_in_turn(kinds, SAMPLE_LIMIT)]
+    return [by_name[name] for name in interleave_kinds(kinds, SAMPLE_LIMIT)]
 
 
 def _has_unread_flags(listing: JobListing, counts: Counts) -> bool:

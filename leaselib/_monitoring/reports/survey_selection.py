@@ -3,7 +3,7 @@
 The module `survey` calls these functions, and has the caches. In a store that is too large to read in full:
 
 1. `select_flagged` chooses among the jobs with a *flag*, which is a filter such as `failed`, `paused` or `running`.
-   If a flag has too many jobs, `take_in_turn` keeps a frequent problem from hiding a rare one.
+   If a flag has too many jobs, `interleave_kinds` keeps a frequent problem from hiding a rare one.
 2. `list_waiting_jobs` finds each handler's next jobs, so that a healthy handler gets a row too. These jobs and the jobs
    in code form the *roster*, which is read whatever the jobs' states are.
 3. `jobs_to_watch` chooses the jobs that the next survey reads again even if their flags have not changed.
@@ -23,7 +23,7 @@ from leaselib._monitoring.views import JobView
 MAX_WATCHED_JOBS = 25
 """How many jobs `jobs_to_watch` returns at most.
 
-Each survey rereads `READS_PER_REFRESH` cached jobs, the watched ones first. This is lower, so the others get a turn.
+Each survey rereads `READS_PER_REFRESH` cached jobs, the watched ones first. This is lower, so others are read too.
 """
 WAITING_COUNT_LIMIT = 1_000
 
@@ -55,13 +55,13 @@ def select_flagged(samples: dict[JobFilter, list[JobState]], counts: Counts) -> 
     return flagged
 
 
-def take_in_turn(kinds: Mapping[str, Hashable], limit: int) -> list[str]:
+def interleave_kinds(kinds: Mapping[str, Hashable], limit: int) -> list[str]:
     """Return up to `limit` jobs, given the kind of each: the first job of every kind, then the second, and so on."""
     by_kind = defaultdict(list)
     for name, kind in kinds.items():
         by_kind[kind].append(name)
-    turns = {name: turn for names in by_kind.values() for turn, name in enumerate(names)}
-    return sorted(kinds, key=turns.__getitem__)[:limit]
+    positions = {name: position for names in by_kind.values() for position, name in enumerate(names)}
+    return sorted(kinds, key=positions.__getitem__)[:limit]
 
 
 def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[str], dict[str, JobCount]]:

@@ -139,10 +139,10 @@ class PlannedDay(Day):
         """Repair, perhaps beside a second operator. Check the calls against the plans, and return their number."""
         store, events = self.simulation.store, self.simulation.events
         wait, first_event = store._wait_for_reruns, len(events)
-        turns = iter([False] * self.random.randrange(4) + [True])
+        lets_rival_in = iter([False] * self.random.randrange(4) + [True])
 
         def wait_or_let_a_rival_in(seconds):
-            if next(turns, False):
+            if next(lets_rival_in, False):
                 self.seen["two repairs"] += 1
                 self._repair()
             wait(seconds)

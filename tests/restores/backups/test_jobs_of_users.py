@@ -53,12 +53,12 @@ class UserSite:
             self.put("reminder", user_id)
 
     def work(self):
-        """Run a worker until every job has had its turn. Afterwards, `sent` holds this worker's mails."""
+        """Run a worker until every job has had its chance to run. Afterwards, `sent` holds this worker's mails."""
         self.sent.clear()
         with self.scheduler() as worker, worker:
-            until(lambda: all(self._has_had_its_turn(job) for job in worker.find_jobs(handler="send")), "the mails")
+            until(lambda: all(self._has_had_its_chance(job) for job in worker.find_jobs(handler="send")), "the mails")
 
-    def _has_had_its_turn(self, job):
+    def _has_had_its_chance(self, job):
         if isinstance(job.schedule, At):
             return job.finished
         return ("digest", self.users[job.kwargs["user_id"]]) in self.sent

@@ -18,7 +18,7 @@ What must hold
 - Bulk repairs leave out cancelled and hung work, and do not make the list grow. A cancelled one-off holds back
   the slots that its job lost while it recurred.
 - Each lost or failed slot finally succeeds, and then runs again only if an operator names it.
-- Slots wait only for busy threads and their turn, and takeovers go first.
+- Slots wait only for busy threads and for claims that rank higher, and takeovers go first.
 - Each run has the requested definition and slot. Overdue alerts are neither false, repeated nor missing.
 
 `tests/support/history/invariants.py` explains the IDs in failure messages.

@@ -31,10 +31,10 @@ class Instance:
     since_ms: int
     until_ms: int
     calls: list[SimpleNamespace] = field(default_factory=list)
-    wasted_turns: list[tuple[int, str]] = field(default_factory=list)
-    """When a source's turn went to a claim whose job or request had changed meanwhile, and which source it was."""
+    wasted_picks: list[tuple[int, str]] = field(default_factory=list)
+    """When a source's pick went to a claim whose job or request had changed meanwhile, and which source it was."""
     refused_claims: list[SimpleNamespace] = field(default_factory=list)
-    """Its claims for slots that had already started or were paused. Each has also used a turn."""
+    """Its claims for slots that had already started or were paused. Each has also used a pick."""
 
 
 @dataclass
@@ -155,7 +155,7 @@ class Day:
                 entry.is_manual = self.first_win(entry.job, entry.slot_ms).reason == "manual"
                 instance.calls.append(entry)
             elif entry.kind == "claim" and entry.outcome in ("rescheduled", "gone") and instance is not None:
-                instance.wasted_turns.append((entry.at_ms, source_of(entry.job)))
+                instance.wasted_picks.append((entry.at_ms, source_of(entry.job)))
             elif entry.kind == "claim" and entry.outcome in ("running", "finished", "paused") and instance is not None:
                 entry.source = source_of(entry.job)
                 instance.refused_claims.append(entry)

@@ -171,14 +171,14 @@ class ErrorLog(logging.Handler):
 class Actions:
     """One method per kind of action, apart from those of `Clients`.
 
-    Each action has its own thread. Those of one program, and those that define one job, take turns.
+    Each action has its own thread. Those of one program, and those that define one job, run one at a time.
     """
 
     def __init__(self, world, clients):
         self._world = world
         self._programs = {program.name: program for program in world.plan.programs}
         self._instances = defaultdict(list)
-        self._turns = defaultdict(threading.Lock)
+        self._action_locks = defaultdict(threading.Lock)
         self._numbers = itertools.count(1)
         self._clients = clients
         for program in world.plan.programs:
@@ -187,7 +187,7 @@ class Actions:
 
     def perform(self, action):
         job = action.job if action.kind in DEFINING_ACTIONS else None
-        with self._turns[action.program or job or object()]:
+        with self._action_locks[action.program or job or object()]:
             if action.during:
                 self._wait_for_call(action.during)
             self._world.log("action", text=str(action))

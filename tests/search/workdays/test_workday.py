@@ -69,7 +69,7 @@ def test_digest_depends_on_the_actions_but_not_on_the_process():
         ("memory", 11, 5),
         ("memory", 16, 5),
         ("memory", 603, 5),  # Other runs do the work of failed one-offs and extra runs.
-        ("memory", 634, 1),  # A source spends its turns on claims that the store refuses.
+        ("memory", 634, 1),  # A source spends its picks on claims that the store refuses.
         ("memory", 1_000, 5),
         ("memory", 1_005, 5),
         ("memory", 1_610, 1),  # A dismissal overtakes a rerun, and a job with a failed slot becomes a one-off.

@@ -1,4 +1,4 @@
-"""A waiting slot is passed over if its source gets no turn, or keeps giving its turns to younger slots."""
+"""A waiting slot is passed over if its source is not picked, or keeps giving its picks to younger slots."""
 
 from types import SimpleNamespace
 
@@ -19,14 +19,14 @@ def call(source, at_ms):
 @pytest.mark.parametrize(
     ("sources", "is_passed_over"),
     [
-        pytest.param("a b c a b c", True, id="no turn"),
+        pytest.param("a b c a b c", True, id="no pick"),
         pytest.param("own own own own own own", True, id="only younger slots"),
         pytest.param("own a b c own a b c own a b c", True, id="younger slots in each round"),
-        pytest.param("own a b c a b", True, id="no further turn"),
+        pytest.param("own a b c a b", True, id="no further pick"),
         pytest.param("a b own c a b", False, id="one younger slot"),
     ],
 )
-def test_turns_on_one_thread(sources, is_passed_over):
+def test_picks_on_one_thread(sources, is_passed_over):
     first_ms = PICKUP_MS + 1
     calls = [call(source, first_ms + index * RUN_MS) for index, source in enumerate(sources.split())]
     until_ms = calls[-1].ended_ms

@@ -6,13 +6,13 @@ evidence that lasts several seconds, and returns a description of it, or None.
 
 PICKUP_MS = 3_000
 """An instance with a free worker starts a due job within one poll, its jitter and a few round trips."""
-MAX_TURNS_PASSED = 6
+MAX_TIMES_PASSED = 6
 MAX_STARTS_BEFORE_TAKEOVER = 2
 SHORT_MS = 10_000
 
 
 def fair_chance(instance, source, slot_ms, since_ms, until_ms, *, is_short=False):
-    """Look for a worker that was idle, or that went to other jobs although it was this slot's turn."""
+    """Look for a worker that was idle, or that went to other jobs although this slot should have been next."""
     return idle_worker(instance, source, since_ms, until_ms) or _passed_over(
         instance, source, slot_ms, since_ms + PICKUP_MS, until_ms, is_short
     )
@@ -63,10 +63,10 @@ def idle_worker(instance, source, since_ms, until_ms, min_idle_ms=PICKUP_MS):
 def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
     """Look for consecutive starts of younger slots of the same source, or of sources that had at least as many runs.
 
-    A turn of the source itself ends the count of the other sources' starts.
+    A pick of the source itself ends the count of the other sources' starts.
     """
     passed = []
-    wasted_ms = [at_ms for at_ms, one in instance.wasted_turns if one == source]
+    wasted_ms = [at_ms for at_ms, one in instance.wasted_picks if one == source]
     wasted_ms += [one.at_ms for one in instance.refused_claims if one.source == source and one.slot_ms <= slot_ms]
     for call in _new_runs(instance, since_ms, until_ms):
         if passed and any(passed[-1].at_ms <= at_ms <= call.at_ms for at_ms in wasted_ms):
@@ -75,13 +75,13 @@ def _passed_over(instance, source, slot_ms, since_ms, until_ms, is_short):
             passed.clear()
         elif is_short and call.source != source and _has_only_long_runs(instance, source, call.at_ms):
             passed.append(call)
-        elif _may_be_short_turn(instance, call):
+        elif _may_be_extra_pick(instance, call):
             continue
         elif call.source == source:
             passed = [*(one for one in passed if one.source == source), call]
         elif _had_no_better_right(instance, call, source):
             passed.append(call)
-        if len(passed) >= MAX_TURNS_PASSED and passed[-1].at_ms - passed[0].at_ms >= PICKUP_MS:
+        if len(passed) >= MAX_TIMES_PASSED and passed[-1].at_ms - passed[0].at_ms >= PICKUP_MS:
             return f"{instance.name} passed it over {len(passed)} times from {passed[0].at_ms} to {passed[-1].at_ms}"
     return None
 
@@ -110,7 +110,7 @@ def _has_only_long_runs(instance, source, at_ms):
     return not any(map(_may_be_short, definitions)) and not _is_at_limit(instance, source, at_ms)
 
 
-def _may_be_short_turn(instance, call):
+def _may_be_extra_pick(instance, call):
     """Return whether a call may have had its worker because its source had only long runs, and a rival."""
     if not any(one.source != call.source and one.slot_ms <= call.at_ms <= one.ended_ms for one in instance.calls):
         return False

@@ -33,8 +33,8 @@ class Task:
         self.thaw_s = 0.0
         self.ident = None
         self.wake_s = wake_s
-        self.turn = _thread.allocate_lock()
-        self.turn.acquire()
+        self.baton = _thread.allocate_lock()
+        self.baton.acquire()
 
 
 class Kernel:
@@ -54,7 +54,7 @@ class Kernel:
         self.tasks.append(task)
 
         def run():
-            task.turn.acquire()
+            task.baton.acquire()
             try:
                 function()
             except BaseException:
@@ -90,7 +90,7 @@ class Kernel:
         task = self.current
         task.wake_s = self.now_s + seconds
         self.run_next()
-        task.turn.acquire()
+        task.baton.acquire()
 
     def run_next(self):
         task = min(self.tasks, key=lambda candidate: candidate.wake_s)
@@ -98,7 +98,7 @@ class Kernel:
             abort("Deadlock: every thread waits without a timeout.")
         self.now_s = max(self.now_s, task.wake_s)
         self.current = task
-        task.turn.release()
+        task.baton.release()
 
     def maybe_delay(self):
         """Sometimes suspend the current thread, as an operating system could."""

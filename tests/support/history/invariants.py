@@ -94,7 +94,7 @@ INVARIANTS = {
     "L18": "A stored one-off runs exactly once. If its options limit its lateness, it may instead be reported missed.",
     "L19": "A job that stays overdue is reported. No slot is reported twice, or if it ran or was skipped on purpose.",
     "L20": "Every slot of a job that has an instance is started, or the store records why it was not.",
-    "L21": "A slot waits only while no worker is idle and other sources have fewer runs or take turns with its own.",
+    "L21": "A slot waits only while no worker is idle and other sources have fewer runs or alternate with its own.",
     "L22": "In the end, each slot has run, was skipped, is listed as lost, or was repaired or dismissed. A past slot "
     "can be rerun, and a successful rerun takes it off the list.",
     "L23": "Once handlers work again, the bulk reruns make each lost slot and each kept failure succeed. A failed "

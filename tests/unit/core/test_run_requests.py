@@ -148,7 +148,7 @@ def test_refused_request_starts_soon_after_the_run_in_its_way_ends():
     assert a.coordinator.jobs["job"].run_requests == {}
 
 
-def test_request_passes_its_turn_to_a_slot_that_is_no_longer_held():
+def test_request_passes_its_thread_to_a_slot_that_is_no_longer_held():
     world = World()
     world.work = lambda instance, attempt: Work(15_000)
     world.advance(MINUTE_MS + 1_000)

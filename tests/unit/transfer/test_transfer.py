@@ -17,7 +17,7 @@ from leaselib._leases.run_input import RunInput
 from leaselib._operations.selection import Selection
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._operations.transfer.exporting import STILL_RUNNING, ExportResult, export_lines
-from leaselib._operations.transfer.importing import TURN_MS
+from leaselib._operations.transfer.importing import LOCK_MS
 from leaselib._util.clock import from_ms, to_ms
 from tests.support.harness import Work, World, spec
 from tests.support.harness.core_scenarios import SLOT_MS
@@ -181,7 +181,7 @@ def test_import_can_be_resumed_after_each_request(old, new, clock):
             break
         except StoreError:
             store.budget = float("inf")
-        clock.advance(TURN_MS / 1000 + 1)
+        clock.advance(LOCK_MS / 1000 + 1)
         result = load(store, text)
         assert (result.conflicts, result.errors.messages) == ([], []), budget
         assert without_expiry(jobs_in(export(store))) == without_expiry(expected), budget

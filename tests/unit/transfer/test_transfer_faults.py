@@ -119,16 +119,16 @@ def test_import_can_use_the_name_of_a_deleted_job_that_has_run(scripted):
 
 
 def test_import_that_has_lost_its_store_delays_the_next_one_only_briefly(scripted):
-    def fail_after_two_turns():
-        assert scripted.wall_ms() < to_ms(START) + 2 * importing.TURN_MS, "The import is still waiting."
-        scripted.on_wait.append(fail_after_two_turns)
+    def fail_after_two_lock_periods():
+        assert scripted.wall_ms() < to_ms(START) + 2 * importing.LOCK_MS, "The import is still waiting."
+        scripted.on_wait.append(fail_after_two_lock_periods)
 
     scripted.store.fail(PutEntry, outage(), skip=1, times=3)  # The first import cannot say that it has ended.
     with pytest.raises(StoreError, match="is down"):
         load(scripted.store, line())
-    scripted.on_wait.append(fail_after_two_turns)
+    scripted.on_wait.append(fail_after_two_lock_periods)
     assert load(scripted.store, line()).imported == 1
-    assert scripted.wall_ms() > to_ms(START) + importing.TURN_MS
+    assert scripted.wall_ms() > to_ms(START) + importing.LOCK_MS
 
 
 def test_queued_request_without_a_slot_is_not_exported_as_a_rerun():

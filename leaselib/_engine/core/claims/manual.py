@@ -203,7 +203,7 @@ class RequestedClaim(ManualClaim):
 
 def queue_request(core: CoreState, job: LoadedJob, request_id: str, request: RunRequest, now_ms: int) -> None:
     """Create the claim for a pending run request, and let it wait for a thread."""
-    urgency = Urgency.IN_TURN if request.is_queued else Urgency.AWAITED
+    urgency = Urgency.NORMAL if request.is_queued else Urgency.AWAITED
     claim = RequestedClaim(job, core.store_ms(now_ms), "manual", urgency, core, request_id, request)
     job.run_requests[request_id] = claim
     core.make_ready(claim)

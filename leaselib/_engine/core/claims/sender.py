@@ -98,7 +98,7 @@ class ClaimSender:
                     and claim.admit(store_ms, now_ms)
                     and (claim.urgency != Urgency.TAKEOVER or self._fits_limits(claim, now_ms))
                 ):
-                    self._dispatcher.count_turn(claim)
+                    self._dispatcher.count_pick(claim)
                     if claim.token is None:  # A resend keeps its token.
                         claim.token = core.random.token()
                     request = claim.build_request(claim.token, core.instance.runner, store_ms)

@@ -31,7 +31,7 @@ ZONE_MISMATCH = (
 
 
 def queue_slot(
-    core: CoreState, job: LoadedJob, start: Start, jitter_from_ms: int | None, urgency: Urgency = Urgency.IN_TURN
+    core: CoreState, job: LoadedJob, start: Start, jitter_from_ms: int | None, urgency: Urgency = Urgency.NORMAL
 ) -> None:
     """Create the job's next claim, and put it in the timetable until its slot and a random jitter have passed.
 
@@ -66,7 +66,7 @@ def hold_slot(
     until_ms = held_until_ms(job.options, start, run_slot_ms, run_started_ms)
     if until_ms is None or job.stays_due_if_refused(start.following_ms):
         return False
-    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.IN_TURN, core, start, was_held=True)
+    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.NORMAL, core, start, was_held=True)
     core.claim_at(job.next_claim, now_ms + until_ms - core.store_ms(now_ms))
     return True
 

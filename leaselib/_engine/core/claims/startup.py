@@ -189,7 +189,7 @@ class StartupRuns:
         elif state.facts.active_pause(store_ms):  # Check here, as the store would allow a manual run during a pause.
             self._skip(run, "paused")
         elif not self._must_yield(run.job, state, store_ms):
-            run.claim = StartupClaim(run.job, run.slot_ms, "manual", Urgency.IN_TURN, self._core, store_ms + RECHECK_MS)
+            run.claim = StartupClaim(run.job, run.slot_ms, "manual", Urgency.NORMAL, self._core, store_ms + RECHECK_MS)
             self._core.make_ready(run.claim)
 
     def _on_proposed(self, run: StartupRun, was_stored: bool, now_ms: int) -> None:

@@ -253,7 +253,7 @@ class Planning:
         if start is None:
             core.withdraw_slot(job, now_ms)
             return
-        urgency = Urgency.TAKEOVER if plan.replaces_run else Urgency.IN_TURN
+        urgency = Urgency.TAKEOVER if plan.replaces_run else Urgency.NORMAL
         claim = job.next_claim
         if claim is not None and claim.slot_ms == start.slot_ms and claim.urgency <= urgency:
             return

@@ -33,7 +33,7 @@ type RunId = tuple[str, int]
 class SharedLimit:
     """A handler's `concurrency` and `rate` across all instances. `limits` keeps it up to date.
 
-    Here, a *turn* is that of `limits`: the time in which this instance alone starts the handler's jobs.
+    During its *turn*, this instance alone starts the handler's jobs.
 
     Attributes:
         gap_ms: The time between two starts, or 0 if there is no rate.
@@ -90,15 +90,15 @@ class SharedLimit:
 class Source:
     """A set of jobs that competes for threads as one: those of one stored-job handler, or all jobs in code.
 
-    A source takes a *turn* when one of its claims is sent. While all its threads have long runs, `dispatcher` gives its
-    short jobs *extra* turns. All other turns are *regular*.
+    Each claim that is sent counts as a *pick* of its source. While all its threads have long runs, `dispatcher` gives
+    its short jobs *extra* picks. All other picks are *regular*.
 
     Attributes:
         limit: The most threads that it may have at once.
         running: The threads that it has, for running attempts and for claims in flight.
         running_short: How many of them it has for runs that were expected to be short.
-        last_turn: The serial number of its latest regular turn.
-        last_any_turn: The serial number of its latest turn, whether regular or extra.
+        last_pick: The serial number of its latest regular pick.
+        last_any_pick: The serial number of its latest pick, whether regular or extra.
         shortage_ms: When one of its claims was last seen waiting for a thread.
         shared: Its limits across all instances, if it has any.
     """
@@ -106,8 +106,8 @@ class Source:
     limit: int
     running: int = 0
     running_short: int = 0
-    last_turn: int = 0
-    last_any_turn: int = 0
+    last_pick: int = 0
+    last_any_pick: int = 0
     shortage_ms: int | None = None
     shared: SharedLimit | None = None
 

@@ -267,7 +267,7 @@ class Urgency(IntEnum):
 
     TAKEOVER = 0  # Continues or replaces a dead run. The lease rules limit how long that may take.
     AWAITED = 1  # A manual run for which a caller is waiting.
-    IN_TURN = 2  # Any other claim. The sources take turns.
+    NORMAL = 2  # Any other claim. The sources share the threads fairly.
 
 
 @dataclass(slots=True, eq=False)
@@ -322,10 +322,10 @@ class Claim(abc.ABC):
     """The claim's serial number in the dispatcher while it waits for a thread. Clearing it voids its queue entry."""
     is_short: bool = field(default=False, init=False)
     """The result of `expects_short_run` when the claim reached the dispatcher."""
-    is_extra_turn: bool = field(default=False, init=False)
-    """Whether the claim got a thread before its source's turn, because its run is expected to be short.
+    is_extra_pick: bool = field(default=False, init=False)
+    """Whether the claim got a thread ahead of the regular order, because its run is expected to be short.
 
-    Such turns keep the long runs of a source from holding up its short jobs.
+    Such picks keep the long runs of a source from delaying its short jobs.
     """
     reservation: Reservation | None = field(default=None, init=False)
 

@@ -54,7 +54,7 @@ class AbandonedJobs:
     def load(self, page: FoundJobs) -> None:
         """Load the jobs of a page. The planner then decides whether to take their dead runs over."""
         self._load_jobs(name for _, name in page.jobs)
-        self._turn_page(page)
+        self._go_to_next_page(page)
 
     def load_if_still_dead(self, page: FoundJobs, renewal_ms: int, now_ms: int) -> None:
         """Give the runners of a page's jobs `renewal_ms` to renew. In a later round, load the jobs that are still dead.
@@ -64,19 +64,19 @@ class AbandonedJobs:
         names = {name for _, name in page.jobs}
         still_dead = self._suspects & names
         if not names:
-            self._turn_page(page)
+            self._go_to_next_page(page)
         elif not still_dead:
             self._suspects = names
             self._renewal_end_ms = now_ms + renewal_ms
         elif now_ms >= self._renewal_end_ms:
             self._load_jobs(sorted(still_dead))
-            self._turn_page(page)
+            self._go_to_next_page(page)
 
     def allow_for_suspension(self, suspended_ms: int) -> None:
         """Give the runners more time to renew, because they may have been suspended together with this process."""
         self._renewal_end_ms += suspended_ms
 
-    def _turn_page(self, page: FoundJobs) -> None:
+    def _go_to_next_page(self, page: FoundJobs) -> None:
         is_last_page = len(page.jobs) != PAGE_SIZE
         self._offset = 0 if is_last_page else self._offset + PAGE_SIZE
         self._suspects = set()

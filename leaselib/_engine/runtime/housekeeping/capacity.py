@@ -43,7 +43,7 @@ class LastWarning(NamedTuple):
 class CapacityCheck:
     """One check of the store's usage.
 
-    Call `take_turn`, and then `run` if it returned True. Both raise StoreError if the store fails.
+    Call `begin_if_due`, and then `run` if it returned True. Both raise StoreError if the store fails.
     """
 
     def __init__(self, store: Store, *, sends_alerts: bool) -> None:
@@ -54,7 +54,7 @@ class CapacityCheck:
         self._last_warning = LastWarning()
         self._now_ms = 0
 
-    def take_turn(self) -> bool:
+    def begin_if_due(self) -> bool:
         """Return whether a check is due. If so, rewrite the entry, because its time marks the last check."""
         if not self._store._can_fill_up:
             return False

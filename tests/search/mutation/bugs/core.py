@@ -243,10 +243,10 @@ def oldest_slot_goes_first_whatever_its_source(original, dispatcher, queue):
 
 
 edit(
-    "takeover_waits_for_its_turn",
+    "takeover_waits_behind_other_claims",
     "_engine.core.claims.takeover:Takeovers.watch",
     "Urgency.TAKEOVER",
-    "Urgency.IN_TURN + 1",
+    "Urgency.NORMAL + 1",
     Workday("L2"),
 )
 

@@ -29,7 +29,7 @@ class SmallStore(MemoryStore):
         self.percent = percent
         self.time.now += timedelta(minutes=minutes_later)
         check, warnings = CapacityCheck(self, sends_alerts=sends_alerts), []
-        if check.take_turn():
+        if check.begin_if_due():
             check.run(warnings.append)
         return bool(warnings)
 
@@ -71,4 +71,4 @@ def test_malformed_entry_or_a_clock_that_was_set_back_hides_no_warning():
 
 
 def test_store_without_a_known_capacity_is_not_checked():
-    assert not CapacityCheck(MemoryStore(), sends_alerts=True).take_turn()
+    assert not CapacityCheck(MemoryStore(), sends_alerts=True).begin_if_due()

@@ -67,7 +67,7 @@ def queue_failure(app, job):
     until(lambda: job in repr(alert_delivery(app)._queue.copy()), "the queued event")
 
 
-def test_log_names_a_stuck_function_and_the_next_one_waits_its_turn(caplog, monkeypatch, release):
+def test_log_names_a_stuck_function_and_the_next_one_waits_for_it(caplog, monkeypatch, release):
     monkeypatch.setattr(watchdog, "STUCK_AFTER_S", 0.01)
     chatted = threading.Event()
 

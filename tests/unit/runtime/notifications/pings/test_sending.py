@@ -477,7 +477,7 @@ def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, mon
     assert ended.wait(20)
     monkeypatch.undo()
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    scheduler._internals.launcher.runtime.poll_stored_jobs()  # Like any other turn of the scheduler thread.
+    scheduler._internals.launcher.runtime.poll_stored_jobs()  # Like any other pass of the scheduler thread.
     monitor.expect("/1/start", "/1")
 
 

@@ -7,14 +7,14 @@ from contextlib import ExitStack
 import pytest
 
 from leaselib import MemoryStore
-from leaselib._operations import retry_turns, updates
-from leaselib._operations.retry_turns import turn_to_retry
+from leaselib._operations import retry_queues, updates
+from leaselib._operations.retry_queues import queue_to_retry
 
 FOREVER_MS = float("inf")
 
 
-def take_turn(store, job, max_wait_ms=FOREVER_MS):
-    with turn_to_retry(store._bind(), job, max_wait_ms):
+def pass_through_queue(store, job, max_wait_ms=FOREVER_MS):
+    with queue_to_retry(store._bind(), job, max_wait_ms):
         return True
 
 
@@ -37,17 +37,17 @@ def test_threads_that_share_a_connection_need_at_most_three_tries_each(store, mo
 
     with ThreadPoolExecutor(count) as threads:
         assert sorted(threads.map(write, range(count))) == [1, 2, 3, 3, 3, 3, 3, 3]
-    assert not [key for key in retry_turns._locks if id(store._client) in key]
+    assert not [key for key in retry_queues._locks if id(store._client) in key]
 
 
-def test_turn_holds_up_only_other_threads_with_the_same_job_and_only_for_their_timeout():
+def test_queue_delays_only_other_threads_with_the_same_job_and_only_for_their_timeout():
     store = MemoryStore()
     with ThreadPoolExecutor() as threads:
-        with turn_to_retry(store._bind(), "job", 0):
-            waiting = threads.submit(take_turn, store, "job")
-            assert take_turn(store, "job")  # As a signal handler would.
+        with queue_to_retry(store._bind(), "job", 0):
+            waiting = threads.submit(pass_through_queue, store, "job")
+            assert pass_through_queue(store, "job")  # As a signal handler would.
             for arguments in [(store, "other"), (MemoryStore(), "job"), (store, "job", 10), (store, "job", -1)]:
-                assert threads.submit(take_turn, *arguments).result(30)
+                assert threads.submit(pass_through_queue, *arguments).result(30)
             assert not waiting.done()
         assert waiting.result(30)
 
@@ -56,24 +56,24 @@ def test_turn_holds_up_only_other_threads_with_the_same_job_and_only_for_their_t
 def test_one_thread_for_each_connection_retries_at_once(max_connections, expected):
     store = MemoryStore()
     store.max_connections = max_connections
-    with ThreadPoolExecutor(1) as other_thread, ExitStack() as turns:
+    with ThreadPoolExecutor(1) as other_thread, ExitStack() as places:
         for _ in range(expected - 1):
-            turns.enter_context(turn_to_retry(store._bind(), "job", 0))
-        assert other_thread.submit(take_turn, store, "job").result(30)
+            places.enter_context(queue_to_retry(store._bind(), "job", 0))
+        assert other_thread.submit(pass_through_queue, store, "job").result(30)
         for _ in range(expected):
-            turns.enter_context(turn_to_retry(store._bind(), "job", 0))
-        assert len([key for key in retry_turns._locks if id(store._client) in key]) == expected
+            places.enter_context(queue_to_retry(store._bind(), "job", 0))
+        assert len([key for key in retry_queues._locks if id(store._client) in key]) == expected
 
 
 @pytest.mark.parametrize(("connection", "expected"), [(None, ["job"]), (object(), [])])
 def test_call_queues_once_and_never_in_a_transaction(monkeypatch, connection, expected):
     outcomes, queued = iter([None, None, None, True]), []
 
-    def record_turn(store, job, max_wait_ms):
+    def record_queueing(store, job, max_wait_ms):
         queued.append(job)
-        return turn_to_retry(store, job, max_wait_ms)
+        return queue_to_retry(store, job, max_wait_ms)
 
-    monkeypatch.setattr(updates, "turn_to_retry", record_turn)
+    monkeypatch.setattr(updates, "queue_to_retry", record_queueing)
     monkeypatch.setattr(updates, "_try_once", lambda *_: {"job": next(outcomes)})
     assert updates.update_job(MemoryStore()._bind(30, connection), "job", lambda *_: None)
     assert queued == expected

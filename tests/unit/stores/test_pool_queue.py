@@ -1,4 +1,4 @@
-"""How calls that wait for a pooled connection take turns and share round trips."""
+"""How calls that wait for a pooled connection queue up and share round trips."""
 
 import queue
 import signal
@@ -139,7 +139,7 @@ def test_number_of_passengers_is_limited(server, monkeypatch):
 
 
 @pytest.mark.parametrize("failure", [KeyboardInterrupt(), [StoreError("timed out")] * 2])
-def test_passenger_keeps_its_turn_if_its_sender_fails(server, failure):
+def test_passenger_keeps_its_place_if_its_sender_fails(server, failure):
     free = server.occupy()
     _, passenger, _ = server.enqueue(read("a")), server.enqueue(read("b")), server.enqueue(write("c"))
     free()
@@ -233,7 +233,7 @@ def test_call_during_a_signal_handler_gets_the_connection_that_the_interrupted_c
 
 
 @needs_signals
-def test_caller_that_is_interrupted_at_its_turn_leaves_the_connection_to_the_next(server, in_signal_handler):
+def test_caller_that_is_interrupted_at_the_front_leaves_the_connection_to_the_next(server, in_signal_handler):
     free = server.occupy()
 
     def handler():
