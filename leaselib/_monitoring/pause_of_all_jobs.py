@@ -8,7 +8,7 @@ release 2.0.0, so the jobs that have been read are examined too.
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from leaselib._jobs.pauses.entries import HoldRelease, PausesByHandler
+from leaselib._jobs.pauses.entries import Exemption, PausesByHandler
 from leaselib._leases.records import pause_view
 from leaselib._leases.views import Override
 from leaselib._monitoring.views import JobView
@@ -24,7 +24,7 @@ class PauseOfAllJobs(NamedTuple):
 
     state: Literal["paused", "partly paused", "partly resumed"]
     pause: Override | None
-    exemptions: Sequence[HoldRelease] = ()
+    exemptions: Sequence[Exemption] = ()
 
     @property
     def summary(self) -> str:
@@ -36,7 +36,7 @@ class PauseOfAllJobs(NamedTuple):
 
     def describe_exemptions(self) -> str:
         """Return a sentence that names the jobs which were resumed during the pause, or an empty string."""
-        names = sorted(map(_describe_release, self.exemptions))
+        names = sorted(map(_describe_exemption, self.exemptions))
         if len(names) > MAX_NAMED_EXEMPTIONS:
             names[MAX_NAMED_EXEMPTIONS:] = [f"and {len(names) - MAX_NAMED_EXEMPTIONS:,} more"]
         return f"Exempt from this pause: {', '.join(names)}." if names else ""
@@ -51,31 +51,31 @@ class PauseOfAllJobs(NamedTuple):
 
 def find_pause_of_all_jobs(pauses: PausesByHandler, now_ms: int, jobs: Iterable[JobView] = ()) -> PauseOfAllJobs | None:
     """Return the state of the pause of all jobs, or None if no job is known to be in one."""
-    hold = pauses.active_hold(now_ms)
-    if hold is None:
+    global_pause = pauses.active_global_pause(now_ms)
+    if global_pause is None:
         has_paused_jobs = pauses.unfinished == "resume" or any(job.all_jobs_paused for job in jobs)
         return PauseOfAllJobs("partly resumed", None) if has_paused_jobs else None
     has_missed_jobs = pauses.unfinished == "pause" or any(_was_missed(job, pauses, now_ms) for job in jobs)
-    return PauseOfAllJobs("partly paused" if has_missed_jobs else "paused", pause_view(hold), pauses.releases)
+    return PauseOfAllJobs("partly paused" if has_missed_jobs else "paused", pause_view(global_pause), pauses.exemptions)
 
 
-def _describe_release(release: HoldRelease) -> str:
-    if release.job is not None:
-        return release.job
-    handler = "" if release.handler is None else f" of handler {release.handler}"
-    prefix = f" whose names begin with {release.prefix!r}" if release.prefix else ""
+def _describe_exemption(exemption: Exemption) -> str:
+    if exemption.job is not None:
+        return exemption.job
+    handler = "" if exemption.handler is None else f" of handler {exemption.handler}"
+    prefix = f" whose names begin with {exemption.prefix!r}" if exemption.prefix else ""
     return f"the jobs{handler}{prefix}"
 
 
 def _was_missed(job: JobView, pauses: PausesByHandler, now_ms: int) -> bool:
-    """Return whether a job still runs during the hold, although it was not exempted.
+    """Return whether a job still runs during the global pause, although it was not exempted.
 
-    The hold stops a stored job by itself.
+    The global pause stops a stored job by itself.
     """
     if job.handler is not None or job.paused or job.next is None:
         return False
-    hold = pauses.hold_of("", job.name)
-    if hold is None or not hold.is_active(now_ms):
+    global_pause = pauses.global_pause_of("", job.name)
+    if global_pause is None or not global_pause.is_active(now_ms):
         return False
-    # Release 2.0.0 exempted a job in code only through its record, which then has a pause that ended during the hold.
-    return job.override_changed_at is None or to_ms(job.override_changed_at) < hold.since_ms
+    # Release 2.0.0 exempted a job in code only through its record, whose pause then ended during the global one.
+    return job.override_changed_at is None or to_ms(job.override_changed_at) < global_pause.since_ms

@@ -79,7 +79,7 @@ def phase_of(state: JobState, fleet: Fleet, now_ms: int) -> Phase:
         return Phase.RETRYING
     is_due = facts.due_ms is not None and facts.due_ms <= now_ms
     limits = fleet.limits_of_handler(facts.handler) if is_due and facts.handler is not None else None
-    return Phase.LIMITED if limits is not None and limits.holds_back else Phase.WAITING
+    return Phase.LIMITED if limits is not None and limits.is_throttling else Phase.WAITING
 
 
 def has_failed(state: JobState) -> bool:

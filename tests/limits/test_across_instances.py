@@ -258,11 +258,11 @@ def test_record_of_the_turn_is_hidden_and_expires():
     assert site.store.send_request(DeleteExpiredJob(name))
 
 
-@pytest.mark.parametrize(("workers", "holds_back"), [(1, False), (2, True)])
-def test_backlog_waits_for_the_limit_only_if_all_places_are_taken(workers, holds_back):
+@pytest.mark.parametrize(("workers", "is_throttling"), [(1, False), (2, True)])
+def test_backlog_waits_for_the_limit_only_if_all_places_are_taken(workers, is_throttling):
     site = site_with(instances=1, jobs=5, workers=workers, concurrency=2, duration_ms=lambda: 60_000)
     site.advance(5_000)
-    assert site.instances["i0"].coordinator.instance.report().limits["mail"].holds_back == holds_back
+    assert site.instances["i0"].coordinator.instance.report().limits["mail"].is_throttling == is_throttling
 
 
 def test_backlog_behind_stuck_runs_is_counted_every_few_minutes():

@@ -99,7 +99,7 @@ def test_refused_manual_run_is_not_called_a_lost_slot(caplog):
     assert "lost" not in caplog.text
 
 
-def test_refused_manual_run_sends_no_alert_and_holds_back_none(caplog):
+def test_refused_manual_run_sends_no_alert_and_throttles_none(caplog):
     scheduler, alerts = Scheduler("memory://", max_workers=1, catch_up=0, max_late=30), []
     scheduler.on_problem(lambda subject, text: alerts.append(subject))
     scheduler.add(lambda: scheduler.run_now("report"), Every(hours=1), name="sync")

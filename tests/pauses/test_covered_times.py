@@ -13,7 +13,7 @@ from leaselib._jobs.pauses.effects import (
     was_delayed,
 )
 from leaselib._jobs.pauses.entries import PausesByHandler
-from leaselib._jobs.pauses.plans import bulk_pause_changes, plan_following_hold
+from leaselib._jobs.pauses.plans import bulk_pause_changes, plan_following_global_pause
 from leaselib._leases.formats.entries import Entry
 from leaselib._leases.metadata import RESTORE_ACTOR, Pause
 from leaselib._leases.rules import MIN_TIME_MS
@@ -101,10 +101,10 @@ def test_one_off_in_code_runs_after_a_resume_unless_that_ends_a_restore(actor, i
 )
 def test_job_that_a_resume_of_all_jobs_has_missed_keeps_another_pause(since_ms, removed_ms, is_resumed):
     facts = job(**bulk_pause_changes(pause(since_ms, None), None), removed=removed_ms).facts
-    assert (plan_following_hold(facts, pause(2 * M, 5 * M), NOW) is not None) == is_resumed
+    assert (plan_following_global_pause(facts, pause(2 * M, 5 * M), NOW) is not None) == is_resumed
 
 
 def test_slot_that_was_waiting_is_delayed_by_a_pause_of_all_jobs_that_an_instance_applies():
-    change = plan_following_hold(job(due=M).facts, pause(2 * M, None), NOW)
+    change = plan_following_global_pause(job(due=M).facts, pause(2 * M, None), NOW)
     facts = job(due=3 * M, **change.changes).facts  # A refused claim has moved the due time.
     assert delayed_from_ms(facts, NOW, is_one_off=False) == M

@@ -62,7 +62,7 @@ def test_slots_that_were_missed_before_a_pause_are_lost(target, pause_count):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ending", ["resume", "until"])
-def test_paused_handler_holds_its_one_offs_and_skips_its_recurring_slots(ending):
+def test_paused_handler_delays_its_one_offs_and_skips_its_recurring_slots(ending):
     scheduler = Scheduler("memory://")
     runs = []
     for handler in ("mail", "sms"):

@@ -11,7 +11,7 @@ import pytest
 from leaselib import At, Every, MemoryStore, RunRefusedError, Scheduler, StoreError, overview
 from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._jobs.one_offs.withdrawals import calling_run
-from leaselib._jobs.pauses.entries import HOLD
+from leaselib._jobs.pauses.entries import GLOBAL_PAUSE
 from leaselib._leases.records import ClaimRequest
 from leaselib._leases.requests import FindJobs, UpdateJobMetadata
 from leaselib._operations.repair.plan import plan_repair
@@ -770,10 +770,10 @@ def test_newer_export_brings_back_the_pause_of_a_handler(site, tmp_path, was_pau
     assert read_handler_pauses(site.store._bind(10)).own["remind"].reason == "New"
 
 
-def test_hold_that_release_1_2_exported_as_a_handlers_pause_does_not_stop_a_rewound_store(site, tmp_path):
+def test_global_pause_that_release_1_2_exported_as_a_handlers_pause_does_not_stop_a_rewound_store(site, tmp_path):
     rewind_after(site, tmp_path, lambda store: store.pause(handler="mail"))
     backup = tmp_path / "current.jsonl"
-    backup.write_text(backup.read_text().replace('"mail"', json.dumps(HOLD)))
+    backup.write_text(backup.read_text().replace('"mail"', json.dumps(GLOBAL_PAUSE)))
     site.cli("restore current.jsonl --rewound --yes")
     assert not read_handler_pauses(site.store._bind(10)).stops_all_jobs("remind", site.records.wall_ms())
 

@@ -364,7 +364,7 @@ class Coordinator:
         self._claims.tick(now_ms)
         for limiter in self.instance.limiters.values():
             limiter.tick(now_ms, may_send=self._sends_for_limiters())
-        # Hold the polls back while the recovery can end. Ending it needs a batch without other requests, and on a slow
+        # Postpone the polls while the recovery can end. Ending it needs a batch without other requests, and on a slow
         # store some poll may always be due.
         if not self._can_end_recovery(now_ms):
             self._tick_polls(now_ms)

@@ -415,7 +415,7 @@ def overlapped_times(options: JobOptions, run: RunRecord, store_ms: int) -> list
     return times
 
 
-def held_until_ms(options: JobOptions, start: Start, run_slot_ms: int, run_started_ms: int) -> int | None:
+def end_of_wait_ms(options: JobOptions, start: Start, run_slot_ms: int, run_started_ms: int) -> int | None:
     """Return until when a slot waits for an earlier slot's unfinished run, or None if it does not.
 
     Suppose that a job runs every 5 seconds, and the run of :10 starts late, at :16. The slot :15 was due before that

@@ -12,7 +12,7 @@ from leaselib.stores import Store
 
 
 class ShardLookup:
-    """Holds jobs until their shards are known. Callers hold the engine lock.
+    """Keeps jobs waiting until their shards are known. Callers hold the engine lock.
 
     Args:
         health: Tracks failed lookups and their backoff.

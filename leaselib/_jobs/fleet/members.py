@@ -47,8 +47,8 @@ def limits_of(instances: Iterable[Instance], handler: str) -> HandlerLimits | No
     limits = [report.limits[handler] for report in reports if handler in report.limits]
     if not limits:
         return None
-    holds_back, falls_behind = any(one.holds_back for one in limits), any(one.falls_behind for one in limits)
-    return limits[-1]._replace(holds_back=holds_back, falls_behind=falls_behind)
+    is_throttling, falls_behind = any(one.is_throttling for one in limits), any(one.falls_behind for one in limits)
+    return limits[-1]._replace(is_throttling=is_throttling, falls_behind=falls_behind)
 
 
 class Fleet:
@@ -57,7 +57,7 @@ class Fleet:
     Attributes:
         instances: All instances.
         running: The running instances.
-        handler_pauses: The last pause of each handler, and the hold of a pause of all jobs.
+        handler_pauses: The last pause of each handler, and the global pause.
     """
 
     def __init__(self, instances: Iterable[Instance], handler_pauses: PausesByHandler | None = None) -> None:

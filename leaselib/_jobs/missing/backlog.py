@@ -4,7 +4,7 @@
     run of :10  ...waits for a thread [=====]
 
 Here the run of :10 starts late, so :15 and :20 are its backlog. With `overlap="skip"`, they wait briefly for the run to
-end (see `planner.held_until_ms`), and are given up if it takes longer. If each slot of the job needs its own call (see
+end (see `planner.end_of_wait_ms`), and are given up if it takes longer. If each slot of the job needs its own call (see
 `kinds`), they count as lost instead of skipped, because no run was in their way when they came due.
 
 The slot :25 is an ordinary overlap.

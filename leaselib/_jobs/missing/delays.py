@@ -75,8 +75,8 @@ def preserve(state: JobState, schedule: Schedule, now_ms: int) -> Settlement | N
     if pause is None and facts.delay is not None:
         changes["delayed_from"] = None
     elif pause is not None and pause.is_active(now_ms) and (facts.delay is None or facts.delay[0] != pause.since_ms):
-        # The pause comes from old data, from an import or from the hold. Without the key, the refused slots would
-        # count as skipped once the pause has run out.
+        # The pause comes from old data, from an import or from the global pause. Without the key, the refused slots
+        # would count as skipped once the pause has run out.
         from_ms = delayed_from_ms(facts, now_ms, is_one_off=is_one_off)
         changes["delayed_from"] = [pause.since_ms, from_ms or pause.since_ms]
     return settling.with_earlier_changes(state, changes, None) if changes else None

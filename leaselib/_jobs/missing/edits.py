@@ -175,8 +175,8 @@ def _clear_failures(state: JobState, review: Review) -> MetadataChanges:
 
     Such a rerun can be the only sign that its slot was cancelled. Without it, a repair would run the slot again.
     """
-    held_slots = {slot_ms for slot_ms in review.cancelled_slots() if ranges.contains(state, slot_ms)}
-    kept_runs = [run.slot_ms for run in review.failures if run.was_cancelled and run.rerun_of_ms in held_slots]
+    listed_slots = {slot_ms for slot_ms in review.cancelled_slots() if ranges.contains(state, slot_ms)}
+    kept_runs = [run.slot_ms for run in review.failures if run.was_cancelled and run.rerun_of_ms in listed_slots]
     return {"failures": kept_runs or None, "failed": None}
 
 

@@ -131,7 +131,7 @@ def paused_periods(
     *,
     is_one_off: bool = False,
 ) -> list[range]:
-    """Return the periods up to now whose slots a pause covers. `handler_pause` must not include the hold.
+    """Return the periods up to now whose slots a pause covers. `handler_pause` must exclude the global pause.
 
     A slot that was already waiting before a period gets no run either, because the planner continues after the last
     period. The exception is the last slot of a stored job's schedule, which runs after the pause.

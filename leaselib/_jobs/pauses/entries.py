@@ -3,12 +3,14 @@
 There are five kinds of `HANDLER_PAUSES` entry:
 
 - The last pause of a handler, under the handler's name.
-- The *hold*, under the name `HOLD`. A pause of all jobs is written to the record of each job that can still run, and
-  the hold extends it to the others, such as those that are created meanwhile. Instances start no stored job during it.
-- A *release*, which ends the hold early for some jobs, because they were resumed by name or prefix. Release
+- The *global pause*, under the name `GLOBAL_PAUSE`. A pause of all jobs is written to the record of each job that can
+  still run, and this entry extends it to the others, such as those that are created meanwhile. Instances start no
+  stored job during it.
+- An *exemption*, which ends the global pause early for some jobs, because they were resumed by name or prefix. Release
   2.0.0 also wrote one when a handler was resumed.
 - The *mark*, under the name `UNFINISHED`. A pause or resume of all jobs writes it first, and deletes it after the last
-  job. It quotes the hold, and no longer counts once that has changed, because release 2.0.0 could leave it behind.
+  job. It quotes the global pause, and no longer counts once that has changed, because release 2.0.0 could leave the
+  mark behind.
 - The `LastRestore`, under the name `RESTORE`. While a restore checks a rewound store, it stops all stored jobs.
 """
 
@@ -24,17 +26,17 @@ from leaselib._leases.records import JobState
 from leaselib._leases.requests import PutEntry
 from leaselib._leases.rules import MAX_TIME_MS
 
-HOLD: Final = "(all jobs)"
-RELEASE_PREFIX: Final = f"{HOLD} "
-UNFINISHED: Final = f"{RELEASE_PREFIX}unfinished"
-RESTORE: Final = f"{RELEASE_PREFIX}restore"
+GLOBAL_PAUSE: Final = "(all jobs)"
+_NAME_PREFIX: Final = f"{GLOBAL_PAUSE} "
+UNFINISHED: Final = f"{_NAME_PREFIX}unfinished"
+RESTORE: Final = f"{_NAME_PREFIX}restore"
 
 ActionOnAllJobs = Literal["pause", "resume"]
 
 
-def encode_mark(action: ActionOnAllJobs, hold: Pause | None) -> str:
-    """Return the text of the mark. `hold` is the hold as the action leaves it."""
-    return json.dumps([action, hold])
+def encode_mark(action: ActionOnAllJobs, global_pause: Pause | None) -> str:
+    """Return the text of the mark, given the global pause as the action leaves it."""
+    return json.dumps([action, global_pause])
 
 
 def last_restore_request(restore: LastRestore) -> PutEntry:
@@ -42,8 +44,8 @@ def last_restore_request(restore: LastRestore) -> PutEntry:
     return PutEntry(EntryKind.HANDLER_PAUSES, RESTORE, restore.encode())
 
 
-class HoldRelease(NamedTuple):
-    """The jobs for which the hold has ended at `at_ms`: one job, or those of a handler and name prefix.
+class Exemption(NamedTuple):
+    """The jobs for which the global pause has ended at `at_ms`: one job, or those of a handler and name prefix.
 
     A job in code has the empty text as its handler.
     """
@@ -55,14 +57,14 @@ class HoldRelease(NamedTuple):
 
     @property
     def entry_name(self) -> str:
-        """The entry's name, which is the same for releases of the same jobs."""
-        return RELEASE_PREFIX + short_digest(json.dumps([self.job, self.handler, self.prefix]))
+        """The entry's name, which is the same for exemptions of the same jobs."""
+        return _NAME_PREFIX + short_digest(json.dumps([self.job, self.handler, self.prefix]))
 
     def encode(self) -> str:
         return json.dumps(self._asdict())
 
     @classmethod
-    def decode(cls, text: str) -> HoldRelease:
+    def decode(cls, text: str) -> Exemption:
         """Parse an entry text, or raise one of `DECODE_ERRORS`."""
         fields = required(json.loads(text), dict)
         job, handler = optional(fields["job"], str), optional(fields["handler"], str)
@@ -74,8 +76,8 @@ class PausesByHandler:
 
     Attributes:
         own: The pause that was set on each handler itself.
-        hold: The hold.
-        releases: The releases from that hold.
+        global_pause: The entry of the pause of all jobs.
+        exemptions: The exemptions from that pause.
         unfinished: The action on all jobs that is still running, or was interrupted.
         last_restore: The last restore.
     """
@@ -85,62 +87,64 @@ class PausesByHandler:
         mark = texts.pop(UNFINISHED, None)
         restores = [texts.pop(RESTORE)] if RESTORE in texts else []
         self.last_restore = next(skip_invalid(LastRestore.decode, restores), None)
-        release_texts = [texts.pop(name) for name in sorted(texts) if name.startswith(RELEASE_PREFIX)]
+        exemption_texts = [texts.pop(name) for name in sorted(texts) if name.startswith(_NAME_PREFIX)]
         self.own = dict(skip_invalid(lambda name: (name, Pause.decode(texts[name])), texts))
-        self.hold = self.own.pop(HOLD, None)
-        self.releases = list(skip_invalid(HoldRelease.decode, release_texts))
+        self.global_pause = self.own.pop(GLOBAL_PAUSE, None)
+        self.exemptions = list(skip_invalid(Exemption.decode, exemption_texts))
         actions: tuple[ActionOnAllJobs, ...] = () if mark is None else ("pause", "resume")
-        self.unfinished = next((action for action in actions if mark == encode_mark(action, self.hold)), None)
-        self._release_by_job = {release.job: release for release in self.releases if release.job is not None}
-        self._releases_of_many = [release for release in self.releases if release.job is None]
+        self.unfinished = next((action for action in actions if mark == encode_mark(action, self.global_pause)), None)
+        self._exemption_by_job = {one.job: one for one in self.exemptions if one.job is not None}
+        self._exemptions_of_many = [exemption for exemption in self.exemptions if exemption.job is None]
 
     @property
     def open_restore(self) -> LastRestore | None:
         """The last restore, if it has not finished or awaits its review."""
         return None if self.last_restore is None or self.last_restore.stage == "reviewed" else self.last_restore
 
-    def active_hold(self, now_ms: int) -> Pause | None:
-        """Return the hold if it is in effect."""
-        return self.hold if self.hold is not None and self.hold.is_active(now_ms) else None
+    def active_global_pause(self, now_ms: int) -> Pause | None:
+        """Return the global pause if it is in effect."""
+        return self.global_pause if self.global_pause is not None and self.global_pause.is_active(now_ms) else None
 
-    def hold_of(self, handler: str, job: str) -> Pause | None:
-        """Return the hold as it applies to a job. If the job was released, the hold ends at that time."""
+    def global_pause_of(self, handler: str, job: str) -> Pause | None:
+        """Return the global pause as it applies to a job. For an exempt job, it ends at the time of the exemption."""
         end_times = [
-            release.at_ms
-            for release in self._releases_of_many
-            if release.handler in (None, handler) and job.startswith(release.prefix)
+            exemption.at_ms
+            for exemption in self._exemptions_of_many
+            if exemption.handler in (None, handler) and job.startswith(exemption.prefix)
         ]
-        if job in self._release_by_job:
-            end_times.append(self._release_by_job[job].at_ms)
-        if self.hold is None or not end_times:
-            return self.hold
-        return self.hold._replace(until_ms=min(end_times))
+        if job in self._exemption_by_job:
+            end_times.append(self._exemption_by_job[job].at_ms)
+        if self.global_pause is None or not end_times:
+            return self.global_pause
+        return self.global_pause._replace(until_ms=min(end_times))
 
-    def stopping_hold(self, handler: str, job: str, now_ms: int) -> Pause | None:
-        """Return the hold if it is in effect for a job."""
-        hold = None if self.hold is None else self.hold_of(handler, job)
-        return hold if hold is not None and hold.is_active(now_ms) else None
+    def stopping_global_pause(self, handler: str, job: str, now_ms: int) -> Pause | None:
+        """Return the global pause if it is in effect for a job."""
+        global_pause = None if self.global_pause is None else self.global_pause_of(handler, job)
+        return global_pause if global_pause is not None and global_pause.is_active(now_ms) else None
 
     def delayed_since_ms(self, state: JobState) -> int:
         """Return when the last pause of all jobs began, or 0. Either source can be outdated, so take the later time."""
-        return max(state.facts.delayed_since_ms, 0 if self.hold is None else self.hold.since_ms)
+        return max(state.facts.delayed_since_ms, 0 if self.global_pause is None else self.global_pause.since_ms)
 
     def delayed_until_ms(self, state: JobState, now_ms: int) -> int:
-        """Return when the last pause that has delayed a job ended, or 0. For a stored job, the hold counts too."""
+        """Return when the last pause that has delayed a job ended, or 0. The global pause counts for stored jobs."""
         facts = state.facts
-        hold = None if self.hold is None or facts.handler is None else self.hold_of(facts.handler, state.job)
-        ends_ms = [pause.until_ms for pause in (hold, facts.last_bulk_pause) if pause and pause.until_ms is not None]
+        pauses = [facts.last_bulk_pause]
+        if self.global_pause is not None and facts.handler is not None:
+            pauses.append(self.global_pause_of(facts.handler, state.job))
+        ends_ms = [pause.until_ms for pause in pauses if pause and pause.until_ms is not None]
         return max(
             [facts.delayed_until_ms, *(end_ms for end_ms in ends_ms if (facts.since_ms or 0) <= end_ms <= now_ms)]
         )
 
     def bulk_pause_of(self, state: JobState, now_ms: int) -> Pause | None:
-        """Return the pause of all jobs if it applies to a job, whether through the job's record or through the hold."""
+        """Return the pause of all jobs if it applies to a job, through either its record or the global pause."""
         facts = state.facts
-        hold = self.stopping_hold(facts.handler or "", state.job, now_ms)
+        global_pause = self.stopping_global_pause(facts.handler or "", state.job, now_ms)
         # The record of a job in code has the bulk pause, unless the job's own pause lasts longer.
-        can_be_held = facts.due_ms is not None if facts.is_stored else facts.own_pause(now_ms) is not None
-        return facts.bulk_pause(now_ms) or (hold if can_be_held else None)
+        can_be_stopped = facts.due_ms is not None if facts.is_stored else facts.own_pause(now_ms) is not None
+        return facts.bulk_pause(now_ms) or (global_pause if can_be_stopped else None)
 
     def active_pause(self, handler: str | None, now_ms: int) -> Pause | None:
         """Return a handler's own pause if it is in effect."""
@@ -152,28 +156,28 @@ class PausesByHandler:
         return {handler: pause for handler, pause in sorted(self.own.items()) if pause.is_active(now_ms)}
 
     def of_job(self, handler: str, job: str) -> Pause | None:
-        """Return the pause that a stored job has besides the one in its record: its handler's, or the hold."""
+        """Return the pause that a stored job has besides the one in its record: its handler's, or the global pause."""
         if self.last_restore is not None and self.last_restore.stage == "rewinding":
             return Pause(None, self.last_restore.since_ms, RESTORE_ACTOR, "A restore has not finished")
         own = self.own.get(handler)
-        return own if self.hold is None else _combine(own, self.hold_of(handler, job))
+        return own if self.global_pause is None else _combine(own, self.global_pause_of(handler, job))
 
     def of_handler(self, handler: str) -> Pause | None:
-        """Return the pause of a handler's jobs, disregarding the releases of only some of them."""
+        """Return the pause of a handler's jobs, disregarding the exemptions of only some of them."""
         return self.of_job(handler, "")
 
     def stops_all_jobs(self, handler: str, now_ms: int) -> bool:
         """Return whether no job of a handler can start, so that an instance need not look for due ones."""
-        has_released_jobs = any(release.handler in (None, handler) for release in self.releases)
-        pause = self.own.get(handler) if has_released_jobs else self.of_handler(handler)
+        has_exempt_jobs = any(exemption.handler in (None, handler) for exemption in self.exemptions)
+        pause = self.own.get(handler) if has_exempt_jobs else self.of_handler(handler)
         return pause is not None and pause.is_active(now_ms)
 
 
-def _combine(own: Pause | None, hold: Pause | None) -> Pause | None:
+def _combine(own: Pause | None, global_pause: Pause | None) -> Pause | None:
     """Return the pause that ends last. If the two overlap, it begins when the earlier one does."""
-    if own is None or hold is None:
-        return own or hold
-    first, last = sorted((hold, own), key=lambda pause: MAX_TIME_MS if pause.until_ms is None else pause.until_ms)
+    if own is None or global_pause is None:
+        return own or global_pause
+    first, last = sorted((global_pause, own), key=lambda one: MAX_TIME_MS if one.until_ms is None else one.until_ms)
     if first.covers(last.since_ms):
         return last._replace(since_ms=min(first.since_ms, last.since_ms))
     return last

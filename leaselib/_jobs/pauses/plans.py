@@ -2,8 +2,8 @@
 
 A *bulk* pause is a pause of all jobs, and a job's *own* pause is any other. They are independent, so each plan changes
 only one of them. The key `paused` holds the one that ends last. If that is the bulk pause, the key `bulk_pause` keeps
-the own pause, even if that has ended. Otherwise only the hold keeps the bulk pause, so a plan that can shorten the own
-pause is given `bulk`.
+the own pause, even if that has ended. Otherwise only the global pause keeps the bulk pause, so a plan that can shorten
+the own pause is given `bulk`.
 
 During a bulk pause, a new own pause changes only `bulk_pause`. So a plan that keeps or ends the own pause guards
 that key too.
@@ -49,19 +49,21 @@ def plan_bulk_pause(facts: JobFacts, pause: Pause) -> Change | None:
     return Change(bulk_pause_changes(pause, facts.last_own_pause), facts.expected("paused", "bulk_pause"))
 
 
-def plan_following_hold(facts: JobFacts, hold: Pause, now_ms: int) -> Change | None:
+def plan_following_global_pause(facts: JobFacts, global_pause: Pause, now_ms: int) -> Change | None:
     """Return the change for a job in code that the last pause of all jobs, or the end of that pause, has missed."""
     pause = facts.pause
-    if hold.is_active(now_ms):
-        is_paused_or_resumed_since = pause is not None and pause.since_ms >= hold.since_ms
+    if global_pause.is_active(now_ms):
+        is_paused_or_resumed_since = pause is not None and pause.since_ms >= global_pause.since_ms
         was_only_restored = pause is not None and pause.actor == RESTORE_ACTOR
-        change = None if is_paused_or_resumed_since and not was_only_restored else plan_bulk_pause(facts, hold)
-        if change is not None and facts.due_ms is not None and facts.due_ms < hold.since_ms:
+        change = None if is_paused_or_resumed_since and not was_only_restored else plan_bulk_pause(facts, global_pause)
+        if change is not None and facts.due_ms is not None and facts.due_ms < global_pause.since_ms:
             # Save the due time, as the pause itself would. A refused claim moves it past the slot that is waiting.
-            change.changes["delayed_from"] = [hold.since_ms, facts.due_ms]
+            change.changes["delayed_from"] = [global_pause.since_ms, facts.due_ms]
         return change
     # No resume looks for a hidden job. A listed job may have been imported with a pause that is not this store's.
-    if pause is not None and (pause.since_ms == hold.since_ms or (facts.is_unlisted and hold.covers(pause.since_ms))):
+    if pause is not None and (
+        pause.since_ms == global_pause.since_ms or (facts.is_unlisted and global_pause.covers(pause.since_ms))
+    ):
         return plan_bulk_resume(facts, now_ms)
     return None
 

@@ -15,19 +15,19 @@ class HandlerLimits(NamedTuple):
     """A handler's limits, as an instance reports them.
 
     Attributes:
-        holds_back: Whether its jobs have recently had to wait for these limits.
+        is_throttling: Whether its jobs have recently had to wait for these limits.
         falls_behind: Whether their backlog keeps growing, or does not shrink.
     """
 
     concurrency: int | None
     rate: str | None
-    holds_back: bool = False
+    is_throttling: bool = False
     falls_behind: bool = False
 
     @property
     def explains_waiting(self) -> bool:
         """Whether the handler's due jobs are only waiting for its limits, and so are not overdue."""
-        return self.holds_back and not self.falls_behind
+        return self.is_throttling and not self.falls_behind
 
     def describe(self) -> str:
         """Return a text such as `2 at a time and 14/s`."""

@@ -171,7 +171,7 @@ def read_handler_history(store: BoundStore, handler: str, now_ms: int) -> Handle
     entries, pauses, *found = store.send_requests(requests)
     tallies = _tallies_by_handler(entries).get(handler, [])
     still_due = [JobCount.up_to(jobs.total, COUNT_LIMIT) for jobs in found]
-    if PausesByHandler(pauses).active_hold(now_ms):  # A pause of all jobs takes jobs out of the index.
+    if PausesByHandler(pauses).active_global_pause(now_ms):  # A pause of all jobs takes jobs out of the index.
         still_due = [count._replace(capped=True) for count in still_due]
     backlog_at = dict(zip(ends_ms, _backlog(tallies, still_due, ends_ms), strict=True))
     backlogs = {period: [backlog_at[end_ms] for end_ms in _step_ends_ms(period, now_ms)] for period in (HOUR, DAY)}

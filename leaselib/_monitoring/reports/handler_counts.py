@@ -38,7 +38,8 @@ class ExceptionalJobs:
         failed, unindexed = listing.failed_records, read_unindexed_candidates(listing)
         self._may_omit_failed, self._may_omit_waiting = failed.capped, unindexed.capped
         self._may_omit_running = listing.sample("running").capped
-        is_all_paused = listing.has_unindexed_held_jobs or listing.fleet.handler_pauses.active_hold(listing.now_ms)
+        global_pause = listing.fleet.handler_pauses.active_global_pause(listing.now_ms)
+        is_all_paused = listing.has_unindexed_paused_jobs or global_pause
         self._may_omit_due = unindexed.capped and bool(is_all_paused)
         self._in_doubt = Counter(record.facts.handler for record in unindexed.records if doubt.of_job(record))
         self._by_handler: dict[str, list[JobState]] = defaultdict(list)

@@ -59,7 +59,7 @@ class HandlerSummary:
     @property
     def waits_for_limit(self) -> bool:
         """Whether due jobs are waiting for the handler's limits."""
-        return self.limits is not None and self.limits.holds_back and self.due.value > 0 and self.paused is None
+        return self.limits is not None and self.limits.is_throttling and self.due.value > 0 and self.paused is None
 
 
 def handler_summaries(
@@ -93,7 +93,7 @@ def handler_summaries(
         if not (instances or waiting.total or name in always_shown):
             continue  # Only former instances had this handler, and it has no work left.
         hung_on = [instance.name for instance in instances if HANDLER_PREFIX + name in instance.hung]
-        hold = fleet.handler_pauses.hold_of(name, "")
+        global_pause = fleet.handler_pauses.global_pause_of(name, "")
         oldest = oldest_jobs.get(name)
         counts = exceptional.count(name, waiting, due, oldest and oldest.state, limit)
         summary = HandlerSummary(
@@ -102,7 +102,9 @@ def handler_summaries(
             is_overdue=oldest is not None and missed_slots(oldest, listing.now_ms) is not None,
             paused=pause_view(pauses.get(name)),
             own_pause=pause_view(fleet.handler_pauses.active_pause(name, listing.now_ms)),
-            all_jobs_paused=pause_view(hold if hold and hold.is_active(listing.now_ms) else None),
+            all_jobs_paused=pause_view(
+                global_pause if global_pause and global_pause.is_active(listing.now_ms) else None
+            ),
             instances=len(instances),
             hung_on=tuple(sorted(hung_on)),
             keeps_failing=any(failing.name == name for failing in listing.failing_handlers),

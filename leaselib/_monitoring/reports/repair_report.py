@@ -42,7 +42,7 @@ class PlanRow(NamedTuple):
     """A row of a repair's plan. The fields are also the keys of the JSON.
 
     A row has one job in code, or those jobs of one handler that have the same `rule` and `waits_for`. Jobs that are
-    left out as a whole (`Holds.job`), because of a cancelled or hung call, are still shown, but in separate rows.
+    left out as a whole (`Exclusions.job`), because of a cancelled or hung call, are still shown, but in separate rows.
 
     Attributes:
         job: The job's name, if there is only one.

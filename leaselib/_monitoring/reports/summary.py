@@ -39,7 +39,7 @@ class Survey:
             collection stands for the jobs in code.
         handlers: The handlers that are known, whether or not any of their jobs were read.
         may_hide_problems: Whether a job that was not read may have a problem that the summary does not show.
-        may_omit_held_jobs: Whether any handler may have more waiting jobs than were read or counted, because a pause
+        may_omit_paused_jobs: Whether any handler may have more waiting jobs than were read or counted, because a pause
             of all jobs has taken them out of its index.
         may_omit_jobs_in_doubt: The same for the jobs that a restore holds.
     """
@@ -50,7 +50,7 @@ class Survey:
     capped_handlers: Collection[str | None] = ()
     handlers: Collection[str] = ()
     may_hide_problems: bool = False
-    may_omit_held_jobs: bool = False
+    may_omit_paused_jobs: bool = False
     may_omit_jobs_in_doubt: bool = False
 
     def verify_failed(self, counts: Counts) -> Counts:
@@ -69,7 +69,7 @@ class Survey:
         waiting = sum(job._phase.tab == "waiting" for job in jobs)
         backlog = self.backlogs.get(handler, JobCount(0))
         unread = max(0, backlog.value - sum(job._is_in_due_index for job in jobs))
-        may_omit_jobs = self.may_omit_held_jobs or self.may_omit_jobs_in_doubt
+        may_omit_jobs = self.may_omit_paused_jobs or self.may_omit_jobs_in_doubt
         return JobCount(waiting + unread, capped=backlog.capped or may_omit_jobs)
 
     def count(self, jobs: Sequence[JobView], status: Status) -> JobCount:
@@ -85,13 +85,13 @@ class Survey:
     def _count_of_handler(self, jobs: Sequence[JobView], status: Status) -> JobCount:
         handler = jobs[0].handler
         # A missing instance or a handler's pause affects all of the handler's waiting jobs, including the unread ones.
-        holds_backlog = status is Status.NO_INSTANCE or (status is Status.PAUSED and jobs[0].handler_paused)
-        if holds_backlog and handler is not None and handler in self.backlogs:
+        affects_backlog = status is Status.NO_INSTANCE or (status is Status.PAUSED and jobs[0].handler_paused)
+        if affects_backlog and handler is not None and handler in self.backlogs:
             return self.backlogs[handler]
         # Retrying jobs count as waiting, so there may be more of them among the handler's unread waiting jobs. So may
         # the jobs that were created during a pause of all jobs.
-        is_held = status is Status.PAUSED and jobs[0].all_jobs_paused is not None
-        may_be_in_backlog = (status is Status.RETRYING or is_held) and handler in self.backlogs
+        is_globally_paused = status is Status.PAUSED and jobs[0].all_jobs_paused is not None
+        may_be_in_backlog = (status is Status.RETRYING or is_globally_paused) and handler in self.backlogs
         is_unindexed = status is Status.IN_DOUBT and handler is not None
         return JobCount(len(jobs), capped=may_be_in_backlog or is_unindexed or handler in self.capped_handlers)
 
@@ -167,7 +167,7 @@ class HandlerRow:
                 return group.status
         if self.waiting.value or self.may_hide_doubt:
             return Status.WAITING
-        return Status.PAUSED if self.waiting.capped else Status.FINISHED  # See `Survey.may_omit_held_jobs`.
+        return Status.PAUSED if self.waiting.capped else Status.FINISHED  # See `Survey.may_omit_paused_jobs`.
 
     def describe_status(self) -> str:
         """Return the label of `status`. If not all jobs were read, a handler without work may have no finished jobs."""

@@ -138,7 +138,7 @@ class Surveyor:
             flagged.capped_handlers,
             roster.handlers,
             may_hide_problems,
-            may_omit_held_jobs=not is_complete and listing.has_unindexed_held_jobs,
+            may_omit_paused_jobs=not is_complete and listing.has_unindexed_paused_jobs,
             may_omit_jobs_in_doubt=not is_complete and listing.fleet.handler_pauses.open_restore is not None,
         )
         self._watched = jobs_to_watch(survey, now)

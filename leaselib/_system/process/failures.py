@@ -2,7 +2,7 @@
 
 A shutdown can break a handler just before `stop()` reaches it. For example, systemd sends SIGTERM to every process of a
 service, so a command that the handler runs may die first. The scheduler does not retry a failed run, but it hands a
-run over if the handler raises after `stop()`. The executor therefore holds such a failure back briefly, to see whether
+run over if the handler raises after `stop()`. The executor therefore delays such a failure briefly, to see whether
 a stop follows.
 """
 

@@ -120,7 +120,7 @@ def interrupt_on_signals() -> contextlib.AbstractContextManager[object]:
 class _InterruptHook(SignalHook):
     """Raises KeyboardInterrupt.
 
-    It does not set `received`. With that flag, `failures.wait_for_pending_stop` would hold back the handler's failure
+    It does not set `received`. With that flag, `failures.wait_for_pending_stop` would delay the handler's failure
     and wait for a `stop()`. Here, `stop()` is called only after that failure.
     """
 

@@ -210,7 +210,7 @@ def restore(shop):
 
 
 def limit(shop):
-    shop.start("a", handlers=("remind",), limits={"remind": HandlerLimits(1, None, holds_back=True)})
+    shop.start("a", handlers=("remind",), limits={"remind": HandlerLimits(1, None, is_throttling=True)})
 
 
 def crash(shop):

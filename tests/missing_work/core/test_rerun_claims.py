@@ -25,7 +25,7 @@ def test_reruns_run_side_by_side_only_if_overlaps_are_allowed(overlap, running):
     assert len(state_of(world.store, "job").unfinished) == running
 
 
-def test_pause_holds_the_reruns_that_are_waiting_for_a_worker():
+def test_pause_stops_the_reruns_that_are_waiting_for_a_worker():
     world = with_queued_reruns(30, "allow")
     waiting = 30 - len(state_of(world.store, "job").unfinished)
     world.store.pause("job")
@@ -37,7 +37,7 @@ def test_pause_holds_the_reruns_that_are_waiting_for_a_worker():
     assert lost(world) == []
 
 
-def test_pause_holds_the_reruns_of_a_stored_job_that_claims_one_in_every_round_trip():
+def test_pause_stops_the_reruns_of_a_stored_job_that_claims_one_in_every_round_trip():
     world, a = after_downtime("stored", 21, overlap="allow")
     durations_ms = itertools.cycle([5, 15])  # The threads become free at different times.
     world.work = lambda instance, attempt: Work(next(durations_ms))

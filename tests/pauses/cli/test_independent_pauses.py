@@ -1,4 +1,4 @@
-"""Python, the commands, the dashboard and the metrics agree on which pauses hold a job, and each resume ends one."""
+"""Python, the commands, the dashboard and the metrics agree on which pauses stop a job, and each resume ends one."""
 
 from datetime import timedelta
 from itertools import combinations
@@ -132,7 +132,7 @@ def test_pause_of_a_handler_warns_of_a_job_in_code_with_its_name(site, command):
     assert command("pause", "--handler", "mail").err == ""
 
 
-def test_pages_count_and_promise_only_what_a_pause_of_all_jobs_holds(site):
+def test_pages_count_and_promise_only_what_a_pause_of_all_jobs_stops(site):
     site.scheduler.add(lambda: None, At(site.store.now() + timedelta(minutes=1)), name="backfill")
     site.advance(minutes=2)
     site.store.pause()

@@ -1,4 +1,4 @@
-"""A pause of all jobs holds the jobs that are created during it, and its resume ends no other pause."""
+"""A pause of all jobs stops the jobs that are created during it, and its resume ends no other pause."""
 
 from datetime import timedelta
 
@@ -7,7 +7,7 @@ import pytest
 from leaselib import At, ConfigurationError, Every
 from leaselib._engine.core import CodeJob
 from leaselib._jobs.config.options import job_options
-from leaselib._jobs.pauses.entries import HOLD, PausesByHandler
+from leaselib._jobs.pauses.entries import GLOBAL_PAUSE, PausesByHandler
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._operations.bulk import BulkActions
@@ -95,7 +95,7 @@ def test_resumed_job_runs_alone_until_the_next_pause(site):
     site.wait()
     assert (site.calls, paused_jobs(site)) == (["mail:1"], ["mail:10", "mail:2"])
     site.store.pause()
-    assert not PausesByHandler(site.store.list_entries(EntryKind.HANDLER_PAUSES)).releases
+    assert not PausesByHandler(site.store.list_entries(EntryKind.HANDLER_PAUSES)).exemptions
 
 
 def test_resumed_prefix_runs_alone(site):
@@ -215,6 +215,6 @@ def test_new_one_off_in_code_waits_for_the_resume(site):
     assert site.calls == ["report"]
 
 
-def test_hold_cannot_be_paused_as_a_handler(site):
+def test_global_pause_cannot_be_paused_as_a_handler(site):
     with pytest.raises(ConfigurationError, match="is not a handler"):
-        site.store.pause(handler=HOLD)
+        site.store.pause(handler=GLOBAL_PAUSE)

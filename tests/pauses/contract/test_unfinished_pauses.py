@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from leaselib import Every, StoreError, overview
-from leaselib._jobs.pauses.entries import HOLD, UNFINISHED
+from leaselib._jobs.pauses.entries import GLOBAL_PAUSE, UNFINISHED
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.metadata import Pause
 from leaselib._leases.requests import PutEntry, UpdateJobMetadata
@@ -75,13 +75,13 @@ def test_pause_that_is_cut_off_at_any_write_is_true_and_can_be_finished(filled):
     assert state_of(filled) == "paused"
 
 
-@pytest.mark.parametrize("has_hold", [True, False], ids=["paused", "imported"])
-def test_resume_that_is_cut_off_at_any_write_is_true_and_can_be_finished(filled, has_hold):
+@pytest.mark.parametrize("has_global_pause", [True, False], ids=["paused", "imported"])
+def test_resume_that_is_cut_off_at_any_write_is_true_and_can_be_finished(filled, has_global_pause):
     states = []
     for writes in count():
         filled.pause()
-        if not has_hold:
-            filled.send_request(PutEntry(EntryKind.HANDLER_PAUSES, HOLD, ""), 10)
+        if not has_global_pause:
+            filled.send_request(PutEntry(EntryKind.HANDLER_PAUSES, GLOBAL_PAUSE, ""), 10)
         with cut_off(filled, after_writes=writes) as outcome:
             filled.resume()
         if not outcome.was_cut_off:
@@ -89,7 +89,7 @@ def test_resume_that_is_cut_off_at_any_write_is_true_and_can_be_finished(filled,
         states.append(state_of(filled))
         filled.resume()
         assert (state_of(filled), paused(filled)) == (None, [])
-    assert states[0] == ("paused" if has_hold else None)
+    assert states[0] == ("paused" if has_global_pause else None)
     assert set(states[1:]) == {"partly resumed"}
     assert UNFINISHED not in {entry.name for entry in filled.list_entries(EntryKind.HANDLER_PAUSES)}
 
@@ -132,11 +132,11 @@ def test_error_of_one_job_leaves_the_pause_unfinished_only_if_repeating_can_help
     assert state_of(filled) == state
 
 
-def test_mark_stops_counting_when_a_release_that_ignores_it_changes_the_hold(filled):
+def test_mark_stops_counting_when_a_release_that_ignores_it_changes_the_global_pause(filled):
     with before_write_to(filled, "b", cut), pytest.raises(CutOff):
         filled.pause(until=timedelta(hours=1))
     later = Pause(None, to_ms(filled.now()), "bob", "")
-    filled.send_request(PutEntry(EntryKind.HANDLER_PAUSES, HOLD, later.encode()), 10)
+    filled.send_request(PutEntry(EntryKind.HANDLER_PAUSES, GLOBAL_PAUSE, later.encode()), 10)
     assert state_of(filled) == "paused"
     assert filled.paused_handlers() == {}
 

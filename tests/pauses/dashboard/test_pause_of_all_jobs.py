@@ -18,7 +18,7 @@ MAIL = "/job?name=mail:1"
 PAUSED = "All jobs are paused"
 PARTLY_PAUSED = "The pause of all jobs is unfinished"
 PARTLY_RESUMED = "Some jobs still wait for a pause of all jobs to end"
-FORM_MARKER_AUDIT_AND_HOLD = 3
+FORM_MARKER_AUDIT_AND_GLOBAL_PAUSE = 3
 """How many writes of either action precede the first to a job."""
 
 
@@ -34,7 +34,7 @@ def notices(site):
 
 def interrupt(site, action, **typed):
     page = site.open("/")
-    with cut_off(site.store, after_writes=FORM_MARKER_AUDIT_AND_HOLD) as outcome:
+    with cut_off(site.store, after_writes=FORM_MARKER_AUDIT_AND_GLOBAL_PAUSE) as outcome:
         submit_form(site.app, page, action, **typed)
     assert outcome.was_cut_off
 

@@ -15,7 +15,7 @@ What must hold
 
 - Whenever the due time passes a slot, that slot has a run, a skip, a loss or a named exemption.
 - Each census finds every slot done, listed, dismissed, truly skipped, or dropped with a warning.
-- Bulk repairs leave out cancelled and hung work, and do not make the list grow. A cancelled one-off holds back
+- Bulk repairs leave out cancelled and hung work, and do not make the list grow. A cancelled one-off also excludes
   the slots that its job lost while it recurred.
 - Each lost or failed slot finally succeeds, and then runs again only if an operator names it.
 - Slots wait only for busy threads and for claims that rank higher, and takeovers go first.

@@ -252,7 +252,7 @@ class Day:
         """Return the periods in which the store had a pause of the job, of its handler or of all jobs."""
         if job not in self._pauses:
             of_handler = [entry for entry in self.entries("handler_pause") if entry.handler == source_of(job)]
-            series = (self.entries("record", job), of_handler, self._holds_of(job))
+            series = (self.entries("record", job), of_handler, self._global_pauses_of(job))
             self._pauses[job] = [period for entries in series for period in _paused_periods(entries)]
         return self._pauses[job]
 
@@ -264,13 +264,15 @@ class Day:
             self._skipping_pauses[job] = [*own, *_paused_periods(of_handler)]
         return self._skipping_pauses[job]
 
-    def _holds_of(self, job):
-        """Return the changes of the hold that concern a job. A job in code is paused only through its record."""
+    def _global_pauses_of(self, job):
+        """Return the global pause's changes that concern a job. A job in code is paused only through its record."""
         source = source_of(job)
         if source == CODE:
             return []
         return [
-            one for one in self.entries("hold") if one.only_job in (None, job) and one.only_handler in (None, source)
+            one
+            for one in self.entries("global_pause")
+            if one.only_job in (None, job) and one.only_handler in (None, source)
         ]
 
     def records_between(self, job, since_ms, until_ms):

@@ -35,7 +35,7 @@ def check_list(day, job):
     if _keeps_one_schedule(day, job):
         yield from _check_censuses(day, job)
         yield from _check_skips(day, job)
-    yield from _check_held_work(day, job)
+    yield from _check_excluded_work(day, job)
     yield from _check_growth(day, job)
 
 
@@ -171,7 +171,7 @@ def listed_in(census, definition):
     return slots_ms
 
 
-def _check_held_work(day, job):
+def _check_excluded_work(day, job):
     """Check that a bulk command reruns no slot that was cancelled or hung when the command began.
 
     A rerun without a slot may choose a cancelled one, but not a hung one.

@@ -185,7 +185,7 @@ def _busy_day(seed: int) -> Plan:
     if rng.random() < 3 / 4:
         actions += _incident(rng, programs[0])
     if rng.random() < 1 / 2:
-        actions += _held_one_offs(rng)
+        actions += _delayed_one_offs(rng)
     if seed >= FIRST_ROUGH_SEED:
         actions = _roughened(Random(f"rough-{seed}"), actions)
     return Plan(seed, programs, tuple(sorted(actions, key=lambda action: action.at_ms)))
@@ -279,7 +279,7 @@ def _coincidences(rng: Random, job: str, at_ms: int) -> list[Action]:
     )
 
 
-def _held_one_offs(rng: Random) -> list[Action]:
+def _delayed_one_offs(rng: Random) -> list[Action]:
     """Return a one-off that comes due among several run requests, and one that becomes overdue during a pause."""
     at_ms = rng.randrange(2_000, 10_000)
     return [

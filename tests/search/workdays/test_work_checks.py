@@ -1,4 +1,4 @@
-"""The checkers count work that the store has not accepted, and let a cancelled one-off hold its job out of repairs.
+"""The checkers count work that the store has not accepted, and let a cancelled one-off keep its job out of repairs.
 
 Few workdays have such a late return or such a one-off, so these tests write their own journals.
 """

@@ -46,7 +46,7 @@ def test_due_work_runs_or_is_accounted_for_despite_rejections(seed):
 
 
 @pytest.mark.release
-def test_cancelled_one_off_holds_the_lost_slots_of_its_job_out_of_repairs():
+def test_cancelled_one_off_keeps_the_lost_slots_of_its_job_out_of_repairs():
     assert_days_pass("memory", [1_012], new_store=list)
 
 

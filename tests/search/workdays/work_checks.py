@@ -66,7 +66,7 @@ def _check_repairs(day, listed, done):
     has_instance = any(last_ms == day.end_ms for _, _, last_ms in day.attendances(job))
     if not has_instance or records[-1].schedule is None or any(end_ms > listed.at_ms for _, end_ms in day.pauses(job)):
         return
-    lost = listed_slots(records[0]) - _held_by_cancelled_one_off(day, job, listed.at_ms)
+    lost = listed_slots(records[0]) - _excluded_by_cancelled_one_off(day, job, listed.at_ms)
     if listed.lost_count < (count := len(listed_slots(records[0], without=TRIED))):
         yield Violation("L23", f"{job} had {count} lost slots at {listed.at_ms}, but showed {listed.lost_count}")
     failed = {slot_ms for slot_ms in listed.failed_ms if not _was_withdrawn(day, job, slot_ms)}
@@ -76,7 +76,7 @@ def _check_repairs(day, listed, done):
             yield Violation("L23", f"the {kind} slots {missing[:5]} of {job} have not succeeded after the bulk repairs")
 
 
-def _held_by_cancelled_one_off(day, job, repairs_began_ms):
+def _excluded_by_cancelled_one_off(day, job, repairs_began_ms):
     """Return the lost slots that the repairs rightly left on the list, because the job is a cancelled one-off.
 
     Such slots date from when the job recurred. A rerun uses the current arguments, so it would do the cancelled work.

@@ -14,7 +14,7 @@ from tests.support.clocks.virtual_threads import KERNEL, START_S
 
 START_MS = START_S * 1_000
 MAX_WAIT_MS = 300_000
-HOLD_ENTRY = "(all jobs)"
+GLOBAL_PAUSE_ENTRY = "(all jobs)"
 RECORD_WRITES = ("ClaimRequest", "UpdateJobMetadata", "DeleteExpiredJob", "Purge")
 """The requests that can change what a `record` entry shows."""
 RUN_DELETIONS = ("ClaimRequest", "DeleteExpiredJob", "Purge")
@@ -194,18 +194,19 @@ class World:
         return responses
 
     def _observe_pause_entry(self, name, text):
-        """Log a handler's pause, or the hold, which extends a pause of all jobs to the jobs that are created later.
+        """Log a handler's pause, or the global pause, which extends a pause of all jobs to jobs created later.
 
-        A resume of one job or handler releases it from the hold. Log that as a hold that has ended for only those jobs.
+        A resume of one job or handler exempts it. Log that as a global pause that has ended for only those jobs.
         """
-        if name == HOLD_ENTRY:
-            self.log("hold", pause=_times(json.loads(text)[:2]), only_job=None, only_handler=None)
-        elif not name.startswith(HOLD_ENTRY):
+        if name == GLOBAL_PAUSE_ENTRY:
+            self.log("global_pause", pause=_times(json.loads(text)[:2]), only_job=None, only_handler=None)
+        elif not name.startswith(GLOBAL_PAUSE_ENTRY):
             self.log("handler_pause", handler=name, pause=_times(json.loads(text)[:2]))
-        elif text and name != f"{HOLD_ENTRY} unfinished":  # An empty text deletes a release. The mark pauses nothing.
-            release = json.loads(text)
-            ended = _times([release["at_ms"]] * 2)
-            self.log("hold", pause=ended, only_job=release["job"], only_handler=release["handler"])
+        elif text and name != f"{GLOBAL_PAUSE_ENTRY} unfinished":
+            # This skips the mark, which pauses nothing, and an empty text, which deletes an exemption.
+            exemption = json.loads(text)
+            ended = _times([exemption["at_ms"]] * 2)
+            self.log("global_pause", pause=ended, only_job=exemption["job"], only_handler=exemption["handler"])
 
     def _observe_preview(self, sender, request, outcomes):
         for (job, slot_ms), outcome in zip(request.slots, outcomes, strict=True):

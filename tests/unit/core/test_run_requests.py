@@ -148,11 +148,11 @@ def test_refused_request_starts_soon_after_the_run_in_its_way_ends():
     assert a.coordinator.jobs["job"].run_requests == {}
 
 
-def test_request_passes_its_thread_to_a_slot_that_is_no_longer_held():
+def test_request_passes_its_thread_to_a_slot_that_no_longer_waits_for_a_run():
     world = World()
     world.work = lambda instance, attempt: Work(15_000)
     world.advance(MINUTE_MS + 1_000)
-    create_dead_run(world)  # It starts after the next slot was due, so that slot is held.
+    create_dead_run(world)  # It starts after the next slot was due, so that slot waits for it.
     a = world.instance(hourly("first"), hourly("older"), spec(), workers=1)
     world.advance(1_000)
     finish_run(world, START_MS)

@@ -11,4 +11,4 @@ def test_delay_starts_again_long_after_the_last_one_has_ended(now_ms, is_remembe
     backoffs.add("job", 0)
     backoffs.prune(now_ms)
     backoffs.add("job", now_ms)
-    assert backoffs.holds("job", now_ms + 100) == is_remembered
+    assert backoffs.is_waiting("job", now_ms + 100) == is_remembered

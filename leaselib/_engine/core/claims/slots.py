@@ -2,7 +2,7 @@
 
 To *plan* a job is to read its record, choose its next slot, and record why any earlier slots were given up. Those that
 are lost are then *listed* in the record as missing work. `jobs.planning` does that, and creates a `SlotClaim` for the
-chosen slot with `queue_slot` or `hold_slot`. A job has one such claim at a time, and `claims.sender` sends it.
+chosen slot with `queue_slot` or `wait_for_late_run`. A job has one such claim at a time, and `claims.sender` sends it.
 
 Once the store has settled the slot, `SlotClaim.advance` queues the following slot. So a job that keeps up needs no
 further plan while it stays in memory. A stored job is unloaded unless that slot is near, and is planned at each load.
@@ -13,7 +13,7 @@ has become too late, is planned again instead.
 
 from dataclasses import dataclass, field
 
-from leaselib._engine.core.planner import SHORT_RUN_MS, Start, held_until_ms, on_time
+from leaselib._engine.core.planner import SHORT_RUN_MS, Start, end_of_wait_ms, on_time
 from leaselib._engine.core.shared_state import CoreState
 from leaselib._engine.core.state.job import Claim, LoadedJob, Urgency
 from leaselib._jobs.missing import backlog, displaced
@@ -54,19 +54,19 @@ def queue_slot(
     core.timetable.push(job.next_claim, due_ms)
 
 
-def hold_slot(
+def wait_for_late_run(
     core: CoreState, job: LoadedJob, start: Start, run_slot_ms: int, run_started_ms: int, now_ms: int
 ) -> bool:
     """If the slot must wait for an unfinished run, create its claim with a timer and return True.
 
     Suppose that a job runs every 5 seconds, and the run of :10 starts late, at :16. The store would refuse :15 as an
-    overlap. So the claim for :15 is *held* until this instance learns that the run has ended, or at most until
-    `planner.held_until_ms`.
+    overlap. So the claim for :15 waits until this instance learns that the run has ended, or at most until
+    `planner.end_of_wait_ms`.
     """
-    until_ms = held_until_ms(job.options, start, run_slot_ms, run_started_ms)
+    until_ms = end_of_wait_ms(job.options, start, run_slot_ms, run_started_ms)
     if until_ms is None or job.stays_due_if_refused(start.following_ms):
         return False
-    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.NORMAL, core, start, was_held=True)
+    job.next_claim = SlotClaim(job, start.slot_ms, start.reason, Urgency.NORMAL, core, start, follows_late_run=True)
     core.claim_at(job.next_claim, now_ms + until_ms - core.store_ms(now_ms))
     return True
 
@@ -92,8 +92,8 @@ class SlotClaim(Claim):
 
     core: CoreState
     start: Start
-    was_held: bool = False
-    """Whether `hold_slot` created the claim."""
+    follows_late_run: bool = False
+    """Whether `wait_for_late_run` created the claim."""
     slack_ms: int = field(default=0, init=False)
     """How much later the claim may be sent, because it was deferred after an outage."""
     retry_delay_ms: int = field(default=0, init=False)
@@ -146,8 +146,8 @@ class SlotClaim(Claim):
         return not is_in_this_batch or job.stays_due_if_refused(self.start.following_ms)
 
     def send_now(self, now_ms: int) -> bool:
-        """Give the slot a thread now, despite its jitter. Return False if no thread is free or the slot is held."""
-        if self.was_held and self.due_ms is not None:
+        """Give the slot a thread now, despite its jitter. Return False if no thread is free or it waits for a run."""
+        if self.follows_late_run and self.due_ms is not None:
             return False
         # This claim may still be in the timetable, which ignores only withdrawn claims. So send a copy instead.
         claim = SlotClaim(self.job, self.slot_ms, self.reason, self.urgency, self.core, self.start)
@@ -358,8 +358,8 @@ class SlotClaim(Claim):
         job.planning.retry_delay_ms = None
         if start is None or not core.has_room_for_later_slot(job):
             return  # The schedule has ended, or too many stored jobs are waiting and a later poll will load this one.
-        if running_since_ms is not None and hold_slot(core, job, start, self.slot_ms, running_since_ms, now_ms):
-            has_just_fallen_behind = not self.was_held
+        if running_since_ms is not None and wait_for_late_run(core, job, start, self.slot_ms, running_since_ms, now_ms):
+            has_just_fallen_behind = not self.follows_late_run
             if has_just_fallen_behind:
                 # Make this instance read the job's record if its first slot from here on succeeds. The job is behind,
                 # so another instance may have listed that slot as lost. The read takes it off the list, and shows

@@ -166,7 +166,7 @@ class TakeoverClaim(Claim):
             return
         if response.outcome == "overlap":
             self.core.claim_after_backup_delay(self, now_ms)
-        elif _is_held_by_transaction(response):
+        elif _is_locked_by_transaction(response):
             error = StoreError(RUN_IS_LOCKED, locked=True)
             self.core.health.record_job_error(self.job, ErrorScope.LOCKED_RUN, error, self.slot_ms)
 
@@ -183,7 +183,7 @@ class TakeoverClaim(Claim):
             _drop(core, self.job, self.slot_ms)
 
 
-def _is_held_by_transaction(response: ClaimResponse) -> bool:
+def _is_locked_by_transaction(response: ClaimResponse) -> bool:
     """Return whether the store treats another attempt as running although its lease has ended."""
     record = response.record
     if response.outcome != "running" or record is None:

@@ -88,7 +88,7 @@ class ActionPoller(InstancePoll[list[Entry]]):
         for core in self._instance.core_states:
             for job in core.jobs.values():
                 if isinstance(job, CodeJob):
-                    job.must_follow_hold = True
+                    job.must_follow_global_pause = True
                     core.mark_stale([job.name])
 
 

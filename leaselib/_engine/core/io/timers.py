@@ -70,7 +70,7 @@ class Backoffs:
         delay_ms = min(max(2 * previous_ms, self._min_delay_ms), self._max_delay_ms)
         self._entries[name] = (now_ms + delay_ms, delay_ms)
 
-    def holds(self, name: str, now_ms: int) -> bool:
+    def is_waiting(self, name: str, now_ms: int) -> bool:
         """Return whether a name must still wait."""
         return name in self._entries and now_ms < self._entries[name][0]
 

@@ -106,8 +106,8 @@ class CodeJob(PlannedJob):
     If one of them also has the slot `_first_latest_ms`, that slot was due despite the change, and may be caught up.
     """
     is_loaded: bool = field(default=False, init=False)
-    must_follow_hold: bool = field(default=True, init=False)
-    """Whether a pause or resume of all jobs may have missed the job. See `new_job_hold`."""
+    must_follow_global_pause: bool = field(default=True, init=False)
+    """Whether a pause or resume of all jobs may have missed the job. See `new_job_pause`."""
     _loaded_ms: int = field(default=0, init=False)
     _watching_since_ms: int | None = field(default=None, init=False)
     """When this instance first loaded the job. A job that replaces one of the same name inherits this time."""

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from leaselib._engine.core.io.outbox import PendingRequest, Query
-from leaselib._engine.core.jobs.new_job_hold import NewJobHold
+from leaselib._engine.core.jobs.new_job_pause import NewJobPause
 from leaselib._engine.core.jobs.planned_job import PlannedJob
 from leaselib._engine.core.jobs.planning import Planning
 from leaselib._engine.core.jobs.stored_jobs import LoadedStoredJob, build_job, job_of_run
@@ -92,7 +92,7 @@ class JobLoader:
         self._instance = core.instance
         self._planning = planning
         self._attach = attach
-        self._new_job_hold = NewJobHold(core)
+        self._new_job_pause = NewJobPause(core)
         self._reported_problems: set[str] = set()
         self.refresh_due_ms: int | None = None
         self._unload_due_ms = 0
@@ -166,7 +166,7 @@ class JobLoader:
             del core.stale_jobs[name]
         core.pending_loads += 1
         self._read_reports_if_needed()
-        on_state = partial(self._on_state, hold_read_for=self._new_job_hold.read_ahead_of(names))
+        on_state = partial(self._on_state, pauses_read_for=self._new_job_pause.read_ahead_of(names))
         core.outbox.send(JobLoad(core, names, on_state, self._on_job_error))
 
     def _read_reports_if_needed(self) -> None:
@@ -181,7 +181,7 @@ class JobLoader:
     def _on_instances(self, entries: list[Entry], now_ms: int) -> None:
         self._instance.attendance.learn(entries, self._instance.report().key, self._core.store_ms(now_ms))
 
-    def _on_state(self, state: JobState, now_ms: int, hold_read_for: Container[str] = ()) -> None:
+    def _on_state(self, state: JobState, now_ms: int, pauses_read_for: Container[str] = ()) -> None:
         """Load or replace the job if it is a stored job, and then update its claims from the state."""
         if self._instance.open_rewinds:
             self._core.mark_stale([state.job])  # The store may have forgotten that the job has run.
@@ -189,7 +189,7 @@ class JobLoader:
         self._instance.unread_after_setback.discard(state.job)
         if not self._planning.confirm(state):
             return  # This instance has a pending write to the job's record, so the state is outdated.
-        if self._new_job_hold.update_record(state, now_ms, hold_read_for):
+        if self._new_job_pause.update_record(state, now_ms, pauses_read_for):
             return
         job = self._core.jobs.get(state.job)
         if isinstance(job, LoadedStoredJob) and job.version != state.facts.version and job.awaits_other_claim():

@@ -74,7 +74,7 @@ class PlannedJob(LoadedJob):
         return is_paused(state.facts, self.handler_pause(core), store_ms)
 
     def handler_pause(self, core: CoreState) -> Pause | None:
-        """Return the last pause of the job's handler, combined with the hold. Only a stored job has one."""
+        """Return the last pause of the job's handler, combined with the global pause. Only a stored job has one."""
         return None
 
     @abc.abstractmethod

@@ -12,7 +12,7 @@ from functools import partial
 
 from leaselib._engine.core import planner
 from leaselib._engine.core.attendance import DOWNTIME_MS
-from leaselib._engine.core.claims.slots import hold_slot, queue_slot
+from leaselib._engine.core.claims.slots import queue_slot, wait_for_late_run
 from leaselib._engine.core.claims.takeover import Takeovers
 from leaselib._engine.core.jobs.planned_job import PlannedJob
 from leaselib._engine.core.jobs.prompt_starts import is_prompt
@@ -162,7 +162,7 @@ class Planning:
     def _update_delay(self, job: PlannedJob, state: JobState, account: Account, store_ms: int, now_ms: int) -> bool:
         """Take the next step of `_jobs.missing.delays`. Return True if it needs a write, and then a new load."""
         pauses = self._core.instance.handler_pauses
-        if pauses.hold is None and _PAUSE_KEYS.isdisjoint(state.metadata):
+        if pauses.global_pause is None and _PAUSE_KEYS.isdisjoint(state.metadata):
             return False  # The usual case.
         facts = state.facts
         end_ms = pauses.delayed_until_ms(state, store_ms)
@@ -264,7 +264,7 @@ class Planning:
         live_runs = [run for run in unfinished if run.live(store_ms)]
         if live_runs:
             newest = live_runs[-1]
-            if hold_slot(core, job, start, newest.slot_ms, rules.first_start_ms(newest), now_ms):
+            if wait_for_late_run(core, job, start, newest.slot_ms, rules.first_start_ms(newest), now_ms):
                 return
         if job.planning.has_waited_out_jitter and start.slot_ms <= store_ms:
             jitter_from_ms = None  # A due slot does not wait out its jitter twice.

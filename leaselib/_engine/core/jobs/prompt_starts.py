@@ -25,7 +25,7 @@ def end_jitter(instance: InstanceState, name: str, slot_ms: int, now_ms: int) ->
     claim = job.next_claim
     if not isinstance(claim, SlotClaim) or not is_prompt(instance, job, claim.slot_ms):
         return
-    is_in_timetable = claim.token is None and claim.reservation is None and not claim.was_held
+    is_in_timetable = claim.token is None and claim.reservation is None and not claim.follows_late_run
     if is_in_timetable:
         claim.core.withdraw_slot(job, now_ms)
         queue_slot(claim.core, job, claim.start, jitter_from_ms=None, urgency=claim.urgency)

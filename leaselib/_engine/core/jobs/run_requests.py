@@ -38,7 +38,7 @@ class RunRequests:
             job.runs.last_manual_slot_ms = max(state.newest.slot_ms, job.runs.last_manual_slot_ms or 0)
         pending = run_requests.pending(state, store_ms)
         startable: list[str] = []
-        if not job.is_paused(core, state, store_ms):  # A pause holds back only the queued reruns.
+        if not job.is_paused(core, state, store_ms):  # A pause stops only the queued reruns.
             startable = _startable_reruns(job, state, pending, store_ms)
             if pending and not startable and _has_single_call_request(state):
                 # The rerun may be waiting for a scheduled run, whose end need not load this job. So set a timer.

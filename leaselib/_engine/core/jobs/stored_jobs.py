@@ -135,7 +135,7 @@ class LoadedStoredJob(PlannedJob):
             skipped_until_ms=skipped_ms,
             unfinished=state.unfinished,
             paused=paused,
-            delaying_pause=facts.bulk_pause(store_ms) or pauses.stopping_hold(self.source, self.name, store_ms),
+            delaying_pause=facts.bulk_pause(store_ms) or pauses.stopping_global_pause(self.source, self.name, store_ms),
             late_ms=late_slot_ms(facts),
             refused_ms=self.refusals.impossible_slot_ms,
             last_slot_waits=True,

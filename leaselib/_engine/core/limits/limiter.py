@@ -24,7 +24,7 @@ MAX_LEAD_MS = 500
 FIRST_RECOUNT_MS = 50
 """While runs elsewhere have places, they are counted again after this time, which doubles up to the turn's round."""
 TAKEOVER_RETRY_MS = 100
-HELD_BACK_MEMORY_MS = 60_000
+THROTTLING_MEMORY_MS = 60_000
 SAMPLE_INTERVAL_MS = 300_000
 MAX_SAMPLE_AGE_MS = 3 * SAMPLE_INTERVAL_MS
 MAX_SAMPLED_JOBS = 1_000_000
@@ -55,7 +55,7 @@ class Limiter(HandlerLimiter):
         self._turn_number = self._counted_turn_number = 0
         self._inherited_jobs: Collection[str] | None = None
         self._count_due_ms = self._recount_delay_ms = 0
-        self._takeover_waits_until_ms = self._held_back_until_ms = 0
+        self._takeover_waits_until_ms = self._throttling_until_ms = 0
         self.report = HandlerLimits(handler.concurrency, handler.rate)
 
     @property
@@ -198,17 +198,17 @@ class Limiter(HandlerLimiter):
     # Reporting
 
     def _update_report(self, now_ms: int) -> None:
-        if self._is_holding_back(now_ms):
-            self._held_back_until_ms = now_ms + HELD_BACK_MEMORY_MS
-        holds_back = now_ms < self._held_back_until_ms
+        if self._has_throttled_claims(now_ms):
+            self._throttling_until_ms = now_ms + THROTTLING_MEMORY_MS
+        is_throttling = now_ms < self._throttling_until_ms
         backlog = self._turn.backlog
         is_recent = abs(self._instance.poll_core.store_ms(now_ms) - backlog.at_ms) <= MAX_SAMPLE_AGE_MS
-        falls_behind = holds_back and is_recent and backlog.falls_behind(self._limit.gap_ms)
-        if (holds_back, falls_behind) != (self.report.holds_back, self.report.falls_behind):
-            self.report = self.report._replace(holds_back=holds_back, falls_behind=falls_behind)
+        falls_behind = is_throttling and is_recent and backlog.falls_behind(self._limit.gap_ms)
+        if (is_throttling, falls_behind) != (self.report.is_throttling, self.report.falls_behind):
+            self.report = self.report._replace(is_throttling=is_throttling, falls_behind=falls_behind)
             self._instance.on_report_changed()
 
-    def _is_holding_back(self, now_ms: int) -> bool:
+    def _has_throttled_claims(self, now_ms: int) -> bool:
         """Return whether claims wait for the limits, and not for a thread or for the store."""
         limit, running = self._limit, self._source.running
         if limit.concurrency is not None and running >= limit.concurrency:
@@ -218,7 +218,7 @@ class Limiter(HandlerLimiter):
 
     def _needs_sample(self, now_ms: int) -> bool:
         age_ms = abs(self._instance.poll_core.store_ms(now_ms) - self._turn.backlog.at_ms)
-        return self.report.holds_back and age_ms >= SAMPLE_INTERVAL_MS
+        return self.report.is_throttling and age_ms >= SAMPLE_INTERVAL_MS
 
     def _sample_backlog(self, now_ms: int) -> None:
         """As the turn's holder, count the due jobs every few minutes, to notice a backlog that does not drain."""

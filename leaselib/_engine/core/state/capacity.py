@@ -128,8 +128,8 @@ class Reservation:
 
     __slots__ = (
         "_capacity",
+        "_has_thread",
         "_is_forfeited",
-        "_is_held",
         "_is_short",
         "_shared",
         "_source",
@@ -141,7 +141,7 @@ class Reservation:
     def __init__(self, capacity: WorkerCapacity, source: Source, *, is_short: bool) -> None:
         self._source = source
         self._capacity = capacity
-        self._is_held = self.needs_turn = self.needs_gap = True
+        self._has_thread = self.needs_turn = self.needs_gap = True
         self._is_forfeited = self.has_left_its_run = False
         self._is_short = is_short
         self._shared = source.shared
@@ -196,8 +196,8 @@ class Reservation:
 
     def release(self) -> None:
         """Free the thread. Further calls have no effect."""
-        if self._is_held:
-            self._is_held = False
+        if self._has_thread:
+            self._has_thread = False
             self._capacity.reserved -= 1
             self._source.running -= 1
             self._source.running_short -= self._is_short

@@ -157,7 +157,7 @@ class DueScan:
         pause = instance.handler_pauses.of_job(self._handler, entry.job)
         if pause is not None and pause.is_active(instance.poll_core.store_ms(now_ms)):
             return True
-        if instance.load_backoffs.holds(entry.job, now_ms):
+        if instance.load_backoffs.is_waiting(entry.job, now_ms):
             return True
         for core in instance.core_states:
             job = core.jobs.get(entry.job)

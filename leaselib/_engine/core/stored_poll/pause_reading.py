@@ -20,7 +20,7 @@ def _on_pauses(instance: InstanceState, entries: list[Entry], now_ms: int) -> No
     before = instance.handler_pauses
     after = instance.handler_pauses = PausesByHandler(entries)
     changed = {name for name in instance.handlers if before.of_handler(name) != after.of_handler(name)}
-    if before.releases != after.releases:
+    if before.exemptions != after.exemptions:
         changed = set(instance.handlers)
     if not changed:
         return

@@ -99,8 +99,8 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def on_response(self, response: FoundJobs, sent_ms: int, now_ms: int) -> None:
         self.schedule_next(now_ms)
-        was_held_up = self._started_late or now_ms - sent_ms > self._interval_ms
-        if not was_held_up:
+        was_delayed = self._started_late or now_ms - sent_ms > self._interval_ms
+        if not was_delayed:
             self._abandoned.load(response)
             return
         # Either the store is slow, or this process was suspended, perhaps with the runners on its machine. Those

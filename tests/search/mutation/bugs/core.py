@@ -99,7 +99,7 @@ def missed_slot_is_not_caught_up(original, planner, slot_ms, attended_since_ms):
 
 edit(
     "slot_waits_too_long_for_a_late_run",
-    "_engine.core.planner:held_until_ms",
+    "_engine.core.planner:end_of_wait_ms",
     "return min(",
     "return SHORT_RUN_MS + min(",
     FailingTest(

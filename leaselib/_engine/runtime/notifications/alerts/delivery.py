@@ -63,8 +63,8 @@ class AlertDelivery(Consumer[Callable[[], None]]):
 
     def put(self, incident: Incident) -> None:
         """Queue an event for the alert functions without blocking. Any lock may be held."""
-        # Do not queue an event that causes no alert, because it could delay real alerts. During a stop, `Alerts` holds
-        # back the saved alerts while any event is queued, since that event may need an alert that is not saved yet.
+        # Do not queue an event that causes no alert, because it could delay real alerts. During a stop, `Alerts` delays
+        # the saved alerts while any event is queued, since that event may need an alert that is not saved yet.
         if not is_harmless(incident):
             self._call_soon(partial(self._alerts.receive, incident))
 

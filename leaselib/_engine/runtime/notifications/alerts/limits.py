@@ -61,7 +61,7 @@ def has_been_reported(key: str, alert: Alert, sent_times: SentTimes) -> bool:
 
 
 def quiet_since_ms(key: str, alert: Alert, sent_times: SentTimes) -> int | None:
-    """Return when the quiet period that holds an alert back began, or None if the alert may be sent."""
+    """Return when the quiet period that throttles an alert began, or None if the alert may be sent."""
     if not alert.losses:
         return sent_times.get(key)
 

@@ -35,7 +35,7 @@ class Pending:
 
     Attributes:
         due_ms: When to consider it next, on the instance's clock.
-        is_delayed: Whether the alert was held back by a quiet period or an exception, or was adopted from another
+        is_delayed: Whether the alert was postponed by a quiet period or an exception, or was adopted from another
             instance. A delayed alert is dropped if its problem has ended, and is not sent at the end of a stop.
             A stopping instance also sets the flag to leave an alert to another instance that is about to send it.
             A new loss clears the flag.

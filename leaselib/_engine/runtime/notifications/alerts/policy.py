@@ -1,7 +1,7 @@
 """Decides when the functions of `Scheduler.on_problem` are called.
 
 An alert's *key* names its alert function, its kind (such as `failed`) and its *topic* (usually a job). Normally, all
-instances together send each key once per hour, the *quiet period*. An alert that is held back, or whose function
+instances together send each key once per hour, the *quiet period*. An alert that is throttled, or whose function
 raises, is *delayed*: it waits in memory and in the store, and is sent later if its problem remains. While the store is
 unavailable, an instance sends its alerts without knowing whether another has sent them.
 

@@ -146,7 +146,7 @@ def test_stop_saves_a_queued_event_before_it_sends_a_saved_alert(release):
     ],
     ids=str,
 )
-def test_event_without_an_alert_does_not_hold_one_back_during_a_stop(release, fields):
+def test_event_without_an_alert_does_not_delay_one_during_a_stop(release, fields):
     store, subjects = SlowStore(release, "sending"), []
     with started(store) as app:
         app.scheduler.on_problem(lambda subject, text: subjects.append(subject))

@@ -345,7 +345,7 @@ def test_closing_instance_leaves_an_alert_that_a_rival_is_sending(scripted, inst
     assert (instance.subjects, instance.alerts.due_ms()) == ([], None)
 
 
-def test_new_losses_are_held_back_after_too_many_alerts(instance):
+def test_new_losses_are_throttled_after_too_many_alerts(instance):
     for number in range(MAX_TOPICS + 1):
         instance.emit("skip", f"job-{number}", "missed")
         instance.wait(20)
@@ -396,7 +396,7 @@ def test_delayed_alert_is_dropped_only_if_its_job_is_known_to_be_fine(scripted, 
     assert (len(instance.subjects), unsent(scripted)) == (subjects, {})
 
 
-def test_held_back_alert_about_a_deleted_job_does_not_report_an_earlier_job_again(scripted, instance):
+def test_throttled_alert_about_a_deleted_job_does_not_report_an_earlier_job_again(scripted, instance):
     for name in ("remind:reported", "remind:deleted"):
         fail_one_off(instance, name)
         instance.wait(1)
@@ -586,7 +586,7 @@ def test_round_trips_for_the_first_alert_do_not_grow_with_the_failures(scripted,
     assert len(unsent(scripted)) == min(jobs - 1, MAX_TOPICS)
 
 
-def test_job_that_keeps_failing_does_not_rewrite_its_held_back_alert(instance, batches):
+def test_job_that_keeps_failing_does_not_rewrite_its_throttled_alert(instance, batches):
     for _ in range(2):
         instance.emit("failed")
         instance.wait(5)

@@ -1,4 +1,4 @@
-"""How instances share alerts: each is sent once, and later if it was held back or its function raised."""
+"""How instances share alerts: each is sent once, and later if it was throttled or its function raised."""
 
 import logging
 import re
@@ -98,7 +98,7 @@ def test_api_outage_sends_one_alert_for_each_job_or_handler_and_class_of_excepti
 
 @pytest.mark.parametrize("how", [None, "stop", "kill"])
 @pytest.mark.parametrize("repaired", [(), ("ben",), ("cleo",), ("ben", "cleo")])
-def test_held_back_alert_is_sent_later_for_the_work_that_is_still_missing(site, how, repaired):
+def test_throttled_alert_is_sent_later_for_the_work_that_is_still_missing(site, how, repaired):
     with site.simulate(instances=1) as simulation:
         for customer in ("anna", "ben", "cleo"):
             site.invoice(customer)
@@ -133,8 +133,8 @@ def test_alert_outlasts_a_mail_outage_unless_its_problem_ends(site, how, is_repa
 
 
 @pytest.mark.parametrize("how", ["stop", "kill"])
-@pytest.mark.parametrize("is_held_back", [False, True])
-def test_unsent_alert_outlasts_a_rolling_deploy(site, how, is_held_back):
+@pytest.mark.parametrize("is_throttled", [False, True])
+def test_unsent_alert_outlasts_a_rolling_deploy(site, how, is_throttled):
     @site.scheduler.every(days=1, max_attempts=1)
     def report(ctx):
         if ctx.reason == "manual":
@@ -142,18 +142,18 @@ def test_unsent_alert_outlasts_a_rolling_deploy(site, how, is_held_back):
 
     with site.simulate(instances=1) as simulation:
         old = site.scheduler.runner
-        if is_held_back:
+        if is_throttled:
             site.scheduler.run_now("report")
         simulation.start()  # The new instance finds nothing to send.
         simulation.advance(seconds=5)
-        site.mail_is_down = not is_held_back
+        site.mail_is_down = not is_throttled
         site.scheduler.run_now("report")
         simulation.advance(seconds=5)
         assert {event.runner for event in simulation.events if event.name == "failed"} == {old}
         site.scheduler.stop() if how == "stop" else simulation.kill(old)
         site.mail_is_down = False
         simulation.advance(hours=2)
-    assert site.subjects == ["report failed (ConnectionError)"] * (1 + is_held_back)
+    assert site.subjects == ["report failed (ConnectionError)"] * (1 + is_throttled)
 
 
 @pytest.mark.parametrize("still_hangs", [False, True])
@@ -175,7 +175,7 @@ def test_delayed_alert_about_a_hang_is_sent_only_while_the_call_hangs(site, stil
 
 
 @pytest.mark.parametrize("action", ["dismiss", "delete_job"])
-def test_held_back_alert_is_dropped_with_its_work(site, action):
+def test_throttled_alert_is_dropped_with_its_work(site, action):
     with site.simulate() as simulation:
         site.invoice("anna")
         site.invoice("ben")
@@ -210,7 +210,7 @@ def test_downtime_sends_one_alert_for_all_lost_slots(site):
     assert all(f" {command}`" in site.texts[0] for command in ("--lost", "--missing"))
 
 
-def test_lost_slot_is_not_held_back_by_the_alert_about_another_job(site):
+def test_lost_slot_is_not_throttled_by_the_alert_about_another_job(site):
     site.scheduler = Scheduler("memory://", max_workers=1)
     site.scheduler.on_problem(site.mail)
     site.scheduler.cron("0 6 * * *", name="backup")(lambda ctx: ctx.sleep(1800))
@@ -264,7 +264,7 @@ def test_lost_slots_from_before_and_after_a_deploy_share_one_delayed_alert(site,
 
 
 @pytest.mark.parametrize(("is_dismissed", "remaining"), [(False, "'rates', 'report'"), (True, "'report'")])
-def test_new_loss_names_a_held_back_one_only_if_it_remains(site, is_dismissed, remaining):
+def test_new_loss_names_a_throttled_one_only_if_it_remains(site, is_dismissed, remaining):
     site.scheduler.cron("0,10 * * * *", name="rates", catch_up=0)(lambda ctx: None)
     site.scheduler.cron("20 * * * *", name="report", catch_up=0)(lambda ctx: None)
     with site.simulate(instances=1) as simulation:
@@ -309,7 +309,7 @@ def test_first_command_in_the_warning_about_lost_slots_repeats_no_work(site, cap
 
 
 @pytest.mark.parametrize("kind", ["code", "stored"])
-def test_slots_that_extra_runs_displace_do_not_hold_back_a_downtime_of_the_same_job(site, kind):
+def test_slots_that_extra_runs_displace_do_not_throttle_a_downtime_of_the_same_job(site, kind):
     def sync(ctx):
         ctx.sleep(70 if ctx.reason == "manual" else 0)
 
@@ -317,7 +317,7 @@ def test_slots_that_extra_runs_displace_do_not_hold_back_a_downtime_of_the_same_
     with site.simulate(instances=1) as simulation:
         if kind == "stored":
             site.scheduler.put_job("sync:1", "sync", Every(60))
-        for _ in range(2):  # The second alert is held back.
+        for _ in range(2):  # The second alert is throttled.
             simulation.advance(seconds=80)
             site.scheduler.run_now("sync:1" if kind == "stored" else "sync")
         simulation.advance(minutes=2)

@@ -18,7 +18,7 @@ def drain(backlog, now_ms):
     return [(taken.job, taken.slot_ms) for taken in iter(lambda: backlog.take(now_ms), None)]
 
 
-def test_only_the_retried_check_is_held_until_its_delay_ends():
+def test_only_the_retried_check_waits_until_its_delay_ends():
     backlog = PingQueue(10)
     for job, slot_ms in [("a", 1), ("a", 2), ("b", 1)]:
         backlog.add(ping(job, slot_ms), 0)
