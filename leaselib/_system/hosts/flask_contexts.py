@@ -88,9 +88,9 @@ def _is_from_other_commit(error: BaseException | None, has_session_events: bool)
 
 
 def _is_of_a_database(error: BaseException) -> bool:
-    """Recognize a driver's error by the names of PEP 249. An application's own `commit` may also clear a cache."""
+    """Recognize a database error by the names of its classes. An application's `commit` may also clear a cache."""
     names = {kind.__name__ for kind in type(error).__mro__}
-    return isinstance(error, StoreError) or not names.isdisjoint(("DatabaseError", "InterfaceError"))
+    return isinstance(error, StoreError) or not names.isdisjoint(("DatabaseError", "InterfaceError", "SQLAlchemyError"))
 
 
 def _is_in_commit(frame: FrameSummary) -> bool:
