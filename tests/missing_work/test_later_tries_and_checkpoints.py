@@ -1,5 +1,6 @@
 """A later try knows its number, and continues from the checkpoint of the try before it."""
 
+import re
 from contextvars import Context
 from datetime import timedelta
 from uuid import UUID
@@ -132,6 +133,25 @@ def test_rerun_starts_afresh_as_the_alert_says(site, caplog, position):
     has_checkpoint = position is not None
     assert [RERUN_STARTS_AFRESH in text for text in site.texts] == [has_checkpoint]
     assert (caplog.text.count(RESUMES), caplog.text.count(RERUN_STARTS_AFRESH)) == (2 * has_checkpoint, has_checkpoint)
+
+
+def fail_for_good(_ctx):
+    raise KeyError("text")
+
+
+@pytest.mark.parametrize(
+    ("steps", "logged", "alerted"),
+    [
+        ([fail, fail, fail], ["1", "2", "3"], "It gave up after try 3."),
+        ([fail, fail_for_good], ["1", "2"], "This was try 2."),
+        ([fail_for_good], [], None),
+    ],
+)
+def test_log_and_alert_say_which_try_has_failed(site, caplog, steps, logged, alerted):
+    site.play(*steps)
+    assert re.findall(r"This was try (\d+)\.", caplog.text) == logged
+    (text,) = site.texts
+    assert re.findall(r"(?:It gave up after|This was) try \d+\.", text) == ([alerted] if alerted else [])
 
 
 def test_alert_of_a_job_in_code_says_so_too():

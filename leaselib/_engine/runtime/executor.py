@@ -490,8 +490,8 @@ class Executor(ABC):
         with suppress(Exception):  # A failing log handler must not fail the run.
             _log.warning(
                 "The handler of job %r caught Aborted (%s) and continued, so unfinished work may be recorded as a "
-                "success. Add `except leaselib.Aborted: raise` before `except Exception`, and use ctx.retrying() for "
-                "retries.",
+                "success. Add `except leaselib.Aborted: raise` before `except Exception`, and use ctx.retrying() to "
+                "repeat a step.",
                 self.record.job,
                 self.attempt.abort.reason,
             )

@@ -41,7 +41,7 @@ class RetryBlocks:
             found = "is defined in code" if attempt.bound_handler is None else "is a recurring job"
             raise ConfigurationError(
                 f"ctx.retry_later() needs a one-off from put_job(..., At(when)), but job {self.job!r} {found}. Use "
-                "ctx.retrying() to try again within the run, or let this job put a one-off that does the work."
+                "ctx.retrying() to repeat a step within the run, or let this job put a one-off that does the work."
             )
 
     def check_takeover(self, policy: RetryPolicy, read_job: Callable[[], JobState]) -> None:

@@ -18,7 +18,7 @@ def describe_running_handler(attempt: ActiveAttempt) -> str:
         )
     return (
         f"{_subject(attempt)} is still running after the stop timeout. If this process exits, the run is cut off, "
-        f"which uses up attempt {attempts_used} of {max_attempts} (max_attempts). {outlook}. A web server also "
+        f"and has then used {attempts_used} of its max_attempts={max_attempts}. {outlook}. A web server also "
         "stops its workers routinely, as with --max-requests. Run long jobs in a dedicated worker, raise "
         "stop_timeout, or call ctx.checkpoint() and ctx.check() regularly so that the run is handed over."
     )

@@ -51,9 +51,9 @@ def _log_failed_try(
     cause = "its result was not accepted" if error is None else escape(describe_error(error)[:_MAX_ERROR_LENGTH])
     with suppress(Exception):  # A failing log handler must not fail the run.
         _log.info(
-            "Try %d of a step in job %r failed, and the next follows in %g s: %s",
-            state.attempt_number,
+            "A step in job %r failed (failure %d), and is repeated in %g s: %s",
             job,
+            state.attempt_number,
             state.upcoming_sleep,
             cause,
         )
@@ -77,7 +77,7 @@ def _retry_strategy(value: Any) -> Any:
     if not all(isinstance(item, type) and issubclass(item, BaseException) for item in classes):
         raise ConfigurationError(
             "retry must be an exception class, a tuple of them, or a strategy such as tenacity.retry_if_result(...), "
-            f"got {short_repr(value)}. To set the number of tries, use stop=5."
+            f"got {short_repr(value)}. To limit how often the step is executed, use stop=5."
         )
     return tenacity.retry_if_exception_type(classes)
 
@@ -85,7 +85,7 @@ def _retry_strategy(value: Any) -> Any:
 def _stop_strategy(value: Any) -> Any:
     if _is_strategy(value):
         return value
-    return tenacity.stop_after_attempt(check_int("stop (the number of tries)", value, minimum=1))
+    return tenacity.stop_after_attempt(check_int("stop (the number of executions)", value, minimum=1))
 
 
 def _wait_strategy(value: Any) -> Any:
@@ -111,5 +111,5 @@ class _CheckedRetrying(tenacity.Retrying):
             if attempt.retry_state.outcome is None:
                 raise ConfigurationError(
                     "The loop over ctx.retrying() cannot tell whether its step succeeded. Inside "
-                    "`for attempt in ctx.retrying():`, put the step in a `with attempt:` block."
+                    "`for step in ctx.retrying():`, put its code in a `with step:` block."
                 )

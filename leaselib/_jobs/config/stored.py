@@ -53,7 +53,7 @@ A `_Default` marks the omission instead of None, because the public signature al
 """
 _MAX_CACHED_OPTIONS = 64
 _RECURRING_JOB_IS_NOT_RETRIED = (
-    "It recurs, so retry_on does not apply, and a failed run gets no further try. To retry it, let the recurring job "
+    "It recurs, so retry_on does not apply, and a failed run is not retried. To retry its work, let the recurring job "
     "have another handler, which enqueues this one."
 )
 

@@ -27,6 +27,7 @@ class Failure:
         exception: The exception, for log handlers that format it themselves.
         summary: Its type and message.
         traceback: Its formatted traceback with the chained causes, and without local variables.
+        try_number: Which try of a stored one-off has failed. It is 1 for any other run, and if the store was not read.
         has_next_try: Whether `ctx.retry_later()` has stored another try.
         gave_up_after: The number of tries, if this was the last that `ctx.retry_later()` allows.
         has_checkpoint: Whether the run had a checkpoint, which a rerun does not get.
@@ -36,6 +37,7 @@ class Failure:
     exception: BaseException
     summary: str
     traceback: str
+    try_number: int = 1
     has_next_try: bool = False
     gave_up_after: int | None = None
     has_checkpoint: bool = False

@@ -118,8 +118,8 @@ def test_retrying_logs_each_try_that_another_follows_and_keeps_the_applications_
         ctx.retrying(before_sleep=lambda state: hooked.append(state.attempt_number))(lambda: 1 / 0)
     cause = "ZeroDivisionError: division by zero"
     assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
-        ("INFO", f"Try 1 of a step in job 'upload' failed, and the next follows in 1 s: {cause}"),
-        ("INFO", f"Try 2 of a step in job 'upload' failed, and the next follows in 2 s: {cause}"),
+        ("INFO", f"A step in job 'upload' failed (failure 1), and is repeated in 1 s: {cause}"),
+        ("INFO", f"A step in job 'upload' failed (failure 2), and is repeated in 2 s: {cause}"),
     ]
     assert hooked == [1, 2]
 
@@ -204,8 +204,8 @@ def test_retrying_takes_plain_values(retry, error, tries):
         ({"retry": 3}, "use stop=5"),
         ({"retry": ConnectionError()}, "exception class"),
         ({"retry": tenacity.retry_if_exception_type}, "exception class"),
-        ({"stop": 0}, "number of tries"),
-        ({"stop": tenacity.stop_after_attempt}, "number of tries"),
+        ({"stop": 0}, "number of executions"),
+        ({"stop": tenacity.stop_after_attempt}, "number of executions"),
         ({"wait": tenacity.wait_exponential}, "wait"),
         ({"tries": 5}, "stop=5"),
     ],
@@ -218,7 +218,7 @@ def test_retrying_explains_invalid_options(options, advice):
 def test_retry_loop_without_a_with_block_ends_after_one_pass():
     loop = iter(FakeContext().retrying())
     next(loop)
-    with pytest.raises(ConfigurationError, match="with attempt:"):
+    with pytest.raises(ConfigurationError, match="with step:"):
         next(loop)
 
 

@@ -108,7 +108,10 @@ class NextTry(PendingRequest[list[JobState | StoreError]]):
         current = later_tries.stored_run(state, slot_ms)
         if current is None or attempt.ending.error is None or cancel_if_unwanted(attempt, state):
             return
-        attempt.ending.describe_failure(has_checkpoint=is_resumable(later_tries.checkpoint_of_run(state, self._run)))
+        attempt.ending.describe_failure(
+            try_number=later_tries.number_for_handler(state, slot_ms),
+            has_checkpoint=is_resumable(later_tries.checkpoint_of_run(state, self._run)),
+        )
         if self._policy is None:
             # Report this failure even if the job was moved, or a debounced job could fail unnoticed while it is busy.
             return

@@ -106,6 +106,8 @@ class EventLog:
             advice = NO_ATTEMPT_LEFT
         elif event.reason == "takeover":
             advice = _LEASE_EXPIRED
+        if failure is not None and (failure.has_next_try or failure.try_number > 1):
+            advice = f"This was try {failure.try_number}. {advice}".rstrip()
         _write(event, level, failure, advice)
 
     def end_scan(self) -> None:

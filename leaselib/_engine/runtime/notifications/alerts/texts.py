@@ -340,6 +340,8 @@ def _describe_failure(incident: Incident) -> Alert:
         summary += f" It gave up after try {incident.failure.gave_up_after}."
         handler = incident.event.handler
         rerun_advice = remedies.advise_repair(handler=handler, opening="To redo all missing work of this handler,")
+    elif incident.failure is not None and incident.failure.try_number > 1:
+        summary += f" This was try {incident.failure.try_number}."
     if incident.failure is not None and incident.failure.has_checkpoint:
         summary += f" {remedies.RERUN_STARTS_AFRESH}"
     alert = _job_alert(incident, predicate, summary, advice, rerun_advice)

@@ -52,8 +52,8 @@ def remind(ctx: RunContext, reminder_id: UUID) -> None:
             return
         ctx.check()
         mail("Reminder", reminder.text)
-    for attempt in ctx.retrying(stop=7):  # The mail has gone out, so repeat only this step, for about a minute.
-        with attempt, transaction.atomic():  # A failed transaction discards its broken connection.
+    for step in ctx.retrying(stop=7):  # The mail has gone out, so repeat only this step, for about a minute.
+        with step, transaction.atomic():  # A failed transaction discards its broken connection.
             waiting.update(sent_on=timezone.localdate())
     logging.getLogger(__name__).info("Reminder: %r", reminder.text)
 
