@@ -55,7 +55,8 @@ def test_long_job_runs_as_a_script(project):
 @pytest.mark.system
 def test_pytest_example_passes(project):
     for block in pages.code_blocks("testing.md"):
-        project.write(pages.file_name(block), block)
+        if "autouse" not in block:  # test_task_queues.py runs the eager fixture.
+            project.write(pages.file_name(block), block)
     project.environment.update(PYTEST_ADDOPTS="", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     assert "3 passed" in project.run("pytest", "test_jobs.py")
 

@@ -35,7 +35,8 @@ def start(server, shop, load_example):
 
         def start(job):
             scheduler = Scheduler(server.url(), heartbeat=0.5)
-            load_example(pages.example("recipes.md", f"def {job}"), scheduler=scheduler, shop=shop)
+            page = "retry-blocks.md" if job == "archive_orders" else "recipes.md"
+            load_example(pages.example(page, f"def {job}"), scheduler=scheduler, shop=shop)
             for other_job in set(scheduler.jobs) - {job}:
                 scheduler.remove(other_job)
             scheduler.pause(job)

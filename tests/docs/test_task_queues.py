@@ -1,8 +1,12 @@
 """The code that replaces a task queue's calls and locks does each task's work once."""
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
 from leaselib import Scheduler
+from leaselib.cli import run_command
 from leaselib.testing import Simulation
 from tests.docs import pages
 from tests.support.servers.postgres_servers import postgres_server
@@ -185,10 +189,73 @@ def test_enqueued_task_has_three_retries(call, failures, sent):
     assert (errors, mails) == ([], sent)
 
 
+def scheduler_with_alerts():
+    scheduler, alerts = Scheduler("memory://"), []
+    scheduler.on_problem(lambda subject, _text: alerts.append(subject))
+    return scheduler, alerts
+
+
+def test_clean_up_catches_up_and_its_next_success_covers_a_failure(load_example, monkeypatch):
+    (scheduler, alerts), command = scheduler_with_alerts(), Mock(side_effect=[None, OSError(), None])
+    monkeypatch.setattr("django.core.management.call_command", command)
+    load_example(pages.example(PAGE, "def clear_sessions"), scheduler=scheduler)
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        scheduler.stop()
+        simulation.advance(hours=20)
+        simulation.start()
+        simulation.advance(minutes=1)
+        assert command.call_count == 1
+        simulation.advance(days=1)
+        assert (alerts, scheduler.view("clear_sessions").needs_rerun) == (["clear_sessions failed (OSError)"], True)
+        simulation.advance(days=1)
+        assert (command.call_count, scheduler.view("clear_sessions").needs_rerun) == (3, False)
+
+
+@pytest.mark.parametrize(
+    ("incident", "remedy", "mailed"),
+    [
+        ("deploy", None, [1, 2, 3]),
+        ("error in a deploy", None, [1, 2, 2, 3]),
+        ("crash", "rerun --missing --yes --detach", [1, 2, 1, 2, 3]),
+        ("crash", "delete JOB", [1, 2]),
+    ],
+)
+def test_long_loop_continues_after_a_deploy_but_not_after_a_crash(load_example, incident, remedy, mailed):
+    (scheduler, alerts), mails = scheduler_with_alerts(), []
+
+    def send(user_id):
+        mails.append(user_id)
+        if mails == [1, 2] and incident != "crash":
+            scheduler.stop()
+            if incident == "error in a deploy":
+                raise OSError
+
+    def find_users(id__gt):
+        users = [SimpleNamespace(id=id_, email_user=lambda *_, id_=id_: send(id_)) for id_ in range(id__gt + 1, 4)]
+        return Mock(order_by=lambda _: users)
+
+    user_model = SimpleNamespace(objects=SimpleNamespace(filter=find_users))
+    announce = load_example(pages.example(PAGE, "def announce"), scheduler=scheduler, User=user_model)["announce"]
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        if incident == "crash":
+            simulation.at_check(3, simulation.kill)
+        job = announce.enqueue("Hello")
+        simulation.advance(seconds=5)
+        simulation.start()
+        simulation.advance(minutes=5)
+        assert len(alerts) == (incident == "crash")
+        if remedy:
+            assert mails == [1, 2]
+            arguments = remedy.replace("JOB", job).split()
+            assert run_command(arguments, "memory://", simulation.store) == 0
+            simulation.advance(minutes=5)
+    assert mails == mailed
+
+
 @pytest.mark.slow
 @pytest.mark.system
 def test_fixture_makes_every_test_eager(project):
-    project.write("conftest.py", pages.example(PAGE, "autouse"))
+    project.write("conftest.py", pages.example("testing.md", "autouse"))
     project.write("shop/jobs.py", EAGER_JOBS)
     project.write("test_shop.py", EAGER_TESTS)
     project.environment.update(PYTEST_ADDOPTS="", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
@@ -210,11 +277,12 @@ def test_lock_keeps_enqueued_jobs_from_overlapping(project):
 
 @pytest.fixture
 def shop(project):
-    """A Django project with the page's app."""
+    """A Django project with the page's app, and the views that poll a result."""
     project.write("settings.py", SHOP_SETTINGS)
     project.write("shop/__init__.py", "")
     project.write("shop/crm.py", CRM)
-    for block in pages.code_blocks(PAGE):
+    polling = [pages.example("stored-jobs.md", text) for text in ("def export(user_id)", "def poll_export(request")]
+    for block in [*pages.code_blocks(PAGE), *polling]:
         project.append(pages.file_name(block), block)
     project.environment["DJANGO_SETTINGS_MODULE"] = "settings"
     return project

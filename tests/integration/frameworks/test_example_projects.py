@@ -62,7 +62,7 @@ def test_example_starts_with_one_command(example):
 
 def test_manuals_test_of_a_view_passes(tmp_path):
     example = FlaskExample(tmp_path / "project")
-    example.write("conftest.py", pages.example("testing.md", "# conftest.py"))
+    example.write("conftest.py", pages.example("testing.md", "# conftest.py\npytest_plugins"))
     example.append("test_app.py", pages.example("testing.md", "# test_app.py"))
     assert "10 passed" in example.run("pytest")
     assert f"starts on {Simulation(Scheduler('memory://')).now.date()}" in pages.read("testing.md")

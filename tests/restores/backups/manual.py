@@ -11,11 +11,16 @@ from leaselib.cli import main
 from tests.docs import pages
 
 PAGE = "backups.md"
+PAGES = (PAGE, "recovery.md")
 EMPTIED_WITH_TABLES = "Was emptied, and your own tables must be restored too"
 
 
-def section(heading, page=PAGE):
-    return re.split(r"\n##+ ", pages.read(page).partition(f"# {heading}\n")[2])[0]
+def read_pages():
+    return "\n".join(map(pages.read, PAGES))
+
+
+def section(heading):
+    return re.split(r"\n#+ ", read_pages().partition(f"# {heading}\n")[2])[0]
 
 
 def table_row(heading, label):
@@ -42,17 +47,17 @@ def copy_commands(label):
 
 
 def heading_of(anchor):
-    headings = re.findall(r"^#+ (.*)", pages.read(PAGE), re.MULTILINE)
+    headings = re.findall(r"^#+ (.*)", read_pages(), re.MULTILINE)
     (heading,) = (heading for heading in headings if pages.anchor(heading) == anchor)
     return heading
 
 
 def linked_headings(text):
-    return [heading_of(anchor) for anchor in re.findall(r"\]\(#(.*?)\)", text)]
+    return [heading_of(anchor) for anchor in re.findall(r"\]\((?:backups\.md|recovery\.md)?#(.*?)\)", text)]
 
 
-def steps_of(heading, page=PAGE):
-    return re.split(r"^\d+\. ", section(heading, page), flags=re.MULTILINE)[1:]
+def steps_of(heading):
+    return re.split(r"^\d+\. ", section(heading), flags=re.MULTILINE)[1:]
 
 
 def run_shell(*commands, programs=None, **variables):

@@ -14,9 +14,9 @@ from tests.docs import pages
 from tests.restores.backups.databases import ExportFile
 from tests.restores.backups.manual import (
     EMPTIED_WITH_TABLES,
-    PAGE,
     block_commands,
     linked_headings,
+    read_pages,
     run_command,
     section,
     steps_of,
@@ -62,7 +62,7 @@ class Operator:
         follow_together([self], heading)
 
     def run(self, command, **words):
-        assert command in pages.read(PAGE)
+        assert command in read_pages()
         assert run_command(command, **self.words, **words) == 0
 
     def perform(self, step):

@@ -16,7 +16,7 @@ from tests.restores.backups.databases import (
     SentinelDatabase,
     SQLiteDatabase,
 )
-from tests.restores.backups.manual import PAGE
+from tests.restores.backups.manual import read_pages
 from tests.restores.backups.procedures import Operator, RestoreOperator
 from tests.support.stores.postgres_schemas import run_released_script
 from tests.support.waiting import until
@@ -373,7 +373,7 @@ def test_staging_runs_no_job_of_a_dump(site, database):
     site.enqueue("waiting")
     database.back_up()
     database.restore()
-    (sentence,) = (line for line in pages.read(PAGE).splitlines() if "into staging" in line)
+    (sentence,) = (line for line in read_pages().splitlines() if "into staging without" in line)
     Operator(URL=site.url).run_all(pages.code_spans(sentence))
 
     with site.scheduler() as staging:

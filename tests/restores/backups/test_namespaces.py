@@ -107,7 +107,7 @@ class NamespaceOperator(RestoreOperator):
 
     def __init__(self, site, database, backup, first=None):
         super().__init__(site, database, backup, first)
-        assert "with its own URL and files" in " ".join(section("Choosing a procedure").split())
+        assert "with its own URL and files" in " ".join(section(RESTORING).split())
         self.words["current.jsonl"] = f"current-{site.namespace}.jsonl"
 
     def stop(self):

@@ -466,8 +466,9 @@ def _describe_store_error(event: Event) -> Alert:
         summary = f"A loss of data{scope} was noticed at {since}."
         advice = (
             "Check the store's persistence settings. Put again only the stored jobs whose work, by your own records, "
-            "is still to be done. If you have a backup, choose a procedure under 'Backup and restore' in the manual "
-            "before you restart an instance, because a restore or an import alone repeats the runs since the backup."
+            "is still to be done. If you have a backup, choose a procedure under 'Recovering or moving a store' in "
+            "the manual before you restart an instance, because a restore or an import alone repeats the runs since "
+            "the backup."
         )
         return Alert("reset", "reset", "The job store has lost data", summary, advice)
     if SERVER_IS_FULL in (event.error or ""):
