@@ -126,7 +126,7 @@ def test_maximum_duration_is_100_years():
         ({"around": generator}, ["@contextlib.contextmanager"]),
         ({"around": [dict, generator]}, ["@contextlib.contextmanager"]),
         ({"around": "app"}, ["around must be a callable that returns a context manager", "without", "'app'"]),
-        ({"retries": 3}, ["Unknown option 'retries'", "max_attempts", "ctx.retrying()"]),
+        ({"retries": 3}, ["Unknown option 'retries'", "max_attempts", "recurring job enqueue a one-off"]),
         ({"colour": 3}, ["Unknown option 'colour'", "max_attempts", "heartbeat"]),
         ({"leese": 3}, ["Unknown option 'leese'", "Did you mean 'lease'?"]),
         ({"x" * 10**6: 3}, ["Unknown option 'xxx"]),
