@@ -640,6 +640,16 @@ def test_newer_export_decides_on_a_run_that_the_rewind_has_brought_back(site, tm
         assert site.checkpoint("cut-off") == "7"
 
 
+def test_dismissal_of_a_slot_in_doubt_points_to_the_review(restored):
+    past = [row for row in restored.rows() if row["state"] != "upcoming"]
+    assert len(past) == len(PAST)
+    for row in past:
+        command = f"dismiss {row['job']} {row['first']}"
+        assert f"review memory:// {row['job']}" in " ".join(restored.cli(command, code=1).split())
+        restored.cli(f"review {row['job']} {row['first']} --drop")
+        assert row not in restored.rows()
+
+
 def test_dropped_job_comes_back_from_an_export_with_its_checkpoint(restored, tmp_path):
     (tmp_path / "before-review.jsonl").write_text(export(restored.store))
     assert '{"key": "due"}' in restored.cli("review --all --drop --yes")
