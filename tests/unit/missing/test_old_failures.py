@@ -3,10 +3,11 @@
 import pytest
 
 from leaselib._jobs.missing import old_failures
+from leaselib._leases.metadata import MAX_MISSING_RANGES
 from leaselib._leases.records import CANCELLED_PREFIX
 from leaselib._leases.rules.jobs import with_changes
-from tests.support.records.job_states import MINUTELY, M, lost
-from tests.unit.missing.failed_runs import BETWEEN, EXTRA, failed, review
+from tests.support.records.job_states import MINUTELY, M, job, lost, stored_job
+from tests.unit.missing.failed_runs import BETWEEN, EXTRA, ONCE, failed, review
 
 RECENT = [failed(6 * M), failed(7 * M)]
 CANCELLATION = CANCELLED_PREFIX + "ann"
@@ -55,3 +56,24 @@ def test_job_without_a_history_moves_every_failure():
     assert old_failures.need_moving(found.state, 0)
     changes, _ = old_failures.move(found, 0, MINUTELY)
     assert (changes["failures"], changes["lost"]) == (None, [lost(1, 1, "failed")])
+
+
+FULL_LIST = [lost(minute, minute) for minute in range(2, 2 + MAX_MISSING_RANGES)]
+
+
+@pytest.mark.parametrize(
+    ("metadata", "is_copied"),
+    [
+        ({}, True),
+        ({"kind": job}, False),
+        ({"failures": None}, False),
+        ({"lost": FULL_LIST}, False),
+        ({"text": "Custom()"}, False),
+        ({"text": ONCE}, False),
+    ],
+    ids=["stored", "in code", "no failure", "full list", "custom schedule", "one-off"],
+)
+def test_only_a_recurring_stored_job_with_room_gets_copies_of_its_failed_slots(metadata, is_copied):
+    found = review(failed(M), **{"kind": stored_job} | metadata)
+    assert old_failures.may_need_copying(found.state) == is_copied
+    assert old_failures.copy(found).get("lost") == ([lost(1, 1, "failed")] if is_copied else None)

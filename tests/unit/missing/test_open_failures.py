@@ -2,12 +2,15 @@
 
 import pytest
 
+from leaselib import At
 from leaselib._jobs.missing import covering, edits, failed_runs, reviewing
 from leaselib._jobs.one_offs import run_requests
-from leaselib._leases.metadata import REPETITION_ID_PREFIX, RunRequest
+from leaselib._leases.formats.checkpoints import DISCARDED_PAYLOAD
+from leaselib._leases.metadata import REPAIRED, REPETITION_ID_PREFIX, RunRequest
 from leaselib._leases.records import IMPORT_RUNNER
 from leaselib._leases.requests import ListRuns
 from leaselib._leases.rules.jobs import with_changes
+from leaselib._util.clock import from_ms
 from tests.support.records.job_states import NOW, M, job, lost, queued, run, stored_job
 from tests.unit.missing.failed_runs import BETWEEN, COVERING, EXTRA, ONCE, TAKEN_OVER, failed, review
 
@@ -74,6 +77,7 @@ def test_failure_that_is_also_lost_is_kept_but_reported_once():
 def test_export_omits_closed_failures_except_those_of_a_waiting_one_off():
     assert review(failed(M), EXTRA).portable_state().facts.failure_slots == [M]
     assert review(failed(M), kind=stored_job, text=ONCE, due=8 * M).portable_state().facts.failure_slots == [M]
+    assert review(failed(M), text=ONCE, due=8 * M).portable_state().facts.failure_slots == [M]
 
 
 def test_history_is_read_after_an_extra_run_without_a_request():
@@ -177,3 +181,40 @@ def test_success_covers_a_lost_one_off_in_code_that_has_the_name_of_a_deleted_jo
 
 def test_later_success_drops_a_failed_extra_run():
     assert review(EXTRA, run(6 * M)).failures == []
+
+
+def test_failed_extra_run_does_not_cover_the_lost_slot_of_a_one_off():
+    state = job(text=ONCE, lost=[lost(8, 8)])
+    assert covering.cover(state, failed(9 * M, reason="manual"), covers_missed=False) == {}
+
+
+@pytest.mark.parametrize(
+    ("moved_to_ms", "success", "is_covered"),
+    [
+        (9 * M, run(9 * M), True),
+        (9 * M, run(NOW, rerun_of=9 * M), True),
+        (9 * M, run(7 * M), False),
+        (9 * M, run(NOW, rerun_of=7 * M), False),
+        (7 * M, run(7 * M), False),
+    ],
+    ids=["new time", "rerun of the new time", "earlier time", "rerun of an earlier time", "before the loss"],
+)
+def test_lost_time_in_code_is_covered_only_by_a_success_for_a_later_time(moved_to_ms, success, is_covered):
+    override = [At(from_ms(moved_to_ms)).describe(), M, "ann", ""]
+    state = job(text=ONCE, schedule=override, lost=[lost(8, 8)])
+    assert covering.cover(state, success, covers_missed=False) == (
+        {"lost": None, "lost_at": None} if is_covered else {}
+    )
+
+
+@pytest.mark.parametrize(("rerun_of", "reason"), [(M, REPAIRED), (2 * M, "missed")])
+def test_discard_closes_the_last_skip_only_if_that_is_its_own_slot(rerun_of, reason):
+    discarded = failed(BETWEEN, rerun_of=rerun_of, checkpoint=DISCARDED_PAYLOAD)
+    assert review(discarded, skipped=[M, "missed", 1]).state.facts.last_skip.reason == reason
+
+
+@pytest.mark.parametrize(("metadata", "reason"), [({"text": ONCE}, REPAIRED), ({"due": 9 * M}, "missed")])
+def test_dismissal_closes_the_last_skip_only_if_that_is_the_schedules_last_slot(metadata, reason):
+    found = review(run(M), lost=[lost(8, 8)], skipped=[8 * M, "missed", 1], **metadata)
+    facts = with_changes(found.state, edits.dismiss(found.state, found, "lost", NOW)[0].changes).facts
+    assert (facts.missing_ranges, facts.last_skip.reason) == ([], reason)

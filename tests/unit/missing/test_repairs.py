@@ -167,3 +167,7 @@ def test_last_success_of_a_function_without_ctx_is_read_only_if_the_job_recurs(t
 def test_last_success_of_a_function_without_ctx_is_also_read_for_a_failed_slot():
     state = job(run(8 * M, "running"), ignores_slot=True, failures=[M])
     assert reviewing.reads(state, 50) == [GetRun("job", M), ListRuns("job", 50)]
+
+
+def test_history_of_a_function_without_ctx_is_not_read_if_its_newest_run_has_succeeded():
+    assert reviewing.reads(job(run(8 * M), ignores_slot=True, lost=[lost(1, 1)]), 50) == []

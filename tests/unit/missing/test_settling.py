@@ -6,11 +6,12 @@ from leaselib._jobs.missing import settling
 from leaselib._jobs.missing.settling import Inherited, Skipped
 from leaselib._jobs.pauses.effects import CLAIM_TRANSIT_MS
 from leaselib._leases.metadata import MAX_MISSING_RANGES, MAX_SKIP_COUNT, Pause
-from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, run, stored_job
+from tests.support.records.job_states import MINUTELY, NOW, ONE_OFF, M, job, lost, registered, run, stored_job
 
 PAUSE = Pause(None, 8 * M + 30_000, "ann", "")
 IN_JITTER_MS = 1_000 + CLAIM_TRANSIT_MS
 ONCE = ONE_OFF.describe()
+TWO_SCHEDULES = {"since": M, **registered("old", "every 11 min"), **registered("new", at_ms=M)}
 
 
 def span(first, last, reason="missed"):
@@ -27,6 +28,7 @@ WAITING = {
     "already run": (job(run(10 * M), due=8 * M), NOW, None),
     "overdue": (job(due=8 * M), NOW, [span(8, 10)]),
     "one-off that has run": (job(run(8 * M), text=ONCE, due=8 * M), NOW, None),
+    "due time of a sparser schedule": (job(run(7 * M), due=11 * M, **TWO_SCHEDULES), NOW, [span(8, 10)]),
     "stored": (stored_job(due=8 * M), NOW, [span(8, 10)]),
     "past its jitter": (job(due=10 * M), 10 * M + IN_JITTER_MS + 1, [span(10, 10)]),
     "paused": (job(due=8 * M, paused=list(PAUSE)), NOW, [span(8, 8), span(9, 10, "paused")]),
