@@ -86,13 +86,13 @@ def _without_redundant_reruns(state: JobState, failures: list[_Failure]) -> list
     listed_by_kept_failure: set[int] = set()
     for failure in failures:
         slot_ms, run = failure.original_ms, failure.run
-        if not failure.is_rerun:
-            is_needed = True
+        if run is None or slot_ms == run.slot_ms:
+            is_needed = True  # It is not known to be a rerun.
         elif failure.run_ms == newest_rerun_ms:
             # The newest failed rerun may have the job's latest error. It also tells the next repair after which slot to
             # begin. See `Review.slot_of_last_failed_rerun_ms`.
             is_needed = True
-        elif run is not None and run.was_cancelled and failure == last_try_of[slot_ms]:
+        elif run.was_cancelled and failure == last_try_of[slot_ms]:
             is_needed = True  # It shows that the slot was cancelled, so that repairs omit the slot.
         else:
             is_needed = slot_ms not in listed_by_kept_failure and not ranges.contains(state, slot_ms)

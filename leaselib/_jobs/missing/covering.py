@@ -75,14 +75,14 @@ def cover_all_before(state: JobState, until_ms: int) -> MetadataChanges:
 # Jobs with `covers_missed`
 
 
-def times_under_covers_missed(state: JobState, run: RunRecord | None) -> range:
-    """Return the times of the slots whose work a run has done, given that its job has `covers_missed`."""
-    if run is None or run.status != "success":
+def times_under_covers_missed(state: JobState, success: RunRecord | None) -> range:
+    """Return the times of the slots whose work a success has done, given that its job has `covers_missed`."""
+    if success is None:
         return range(0)
-    if run.rerun_of_ms is not None:
+    if success.rerun_of_ms is not None:
         # `covers_missed` does not apply to a rerun. But if the job is also a one-off, its earlier tries are covered.
-        return _times_of_earlier_tries(state, run)
-    return range(rules.MIN_TIME_MS, run.slot_ms)
+        return _times_of_earlier_tries(state, success)
+    return range(rules.MIN_TIME_MS, success.slot_ms)
 
 
 # One-offs

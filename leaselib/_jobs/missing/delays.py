@@ -106,8 +106,9 @@ def end(
     """Return the update that removes a delaying pause which has ended, if the store would still refuse its slots."""
     facts, is_one_off = state.facts, isinstance(schedule, At)
     pause = delaying_pause(facts, now_ms, is_one_off=is_one_off)
-    if pause is None or pause.until_ms is None or pause.is_active(now_ms) or (facts.is_stored and is_one_off):
+    if pause is None or pause.is_active(now_ms) or (facts.is_stored and is_one_off):
         return None
+    assert pause.until_ms is not None
     changes = end_of_delay_changes(facts, min(pause.until_ms, now_ms)) | {"delayed_from": None}
     if facts.last_bulk_pause is None:  # It is the own pause of a one-off in code.
         if first_ms is None or not pause.covers(first_ms):

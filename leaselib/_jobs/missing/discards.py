@@ -23,8 +23,9 @@ def is_newest_listed(state: JobState) -> bool:
 
 def closes_all_failures(state: JobState) -> bool:
     """Return whether the record and the newest run alone show that a discard leaves the job without a failure."""
-    if state.newest is None or not is_newest_listed(state):
+    if not is_newest_listed(state):
         return False
+    assert state.newest is not None
     return len(state.facts.failure_slots) == 1 or _ends_one_off(state, state.newest)
 
 

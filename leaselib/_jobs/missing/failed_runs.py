@@ -24,7 +24,8 @@ def counts_as_failed(state: JobState) -> bool:
 
 def kept_failure_slots(state: JobState) -> list[int]:
     """Return the slots of the unsuccessful runs that the record keeps, oldest first."""
-    if state.newest is not None and has_unrecorded_failure(state):
+    if has_unrecorded_failure(state):
+        assert state.newest is not None
         return [*state.facts.failure_slots, state.newest.slot_ms]
     return state.facts.failure_slots
 

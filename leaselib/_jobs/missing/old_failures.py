@@ -81,10 +81,11 @@ def uncopied_failures(state: JobState) -> list[int]:
 
 def copy(review: Review) -> MetadataChanges:
     """Return the changes that copy the open slots to the ranges, as far as those have room."""
-    state, cancelled_slots = review.state, review.cancelled_slots()
-    schedule = schedule_of(state)
-    if schedule is None or not may_need_copying(state):
+    state = review.state
+    if not may_need_copying(state):
         return {}
+    schedule, cancelled_slots = schedule_of(state), review.cancelled_slots()
+    assert schedule is not None
     open_slots = {run.original_ms for run in review.open_failures}
     copied_slots = MissingWork(state, open_slots).failures[: _room(state)]
     if not copied_slots:

@@ -106,8 +106,9 @@ def settle_lost_overlap(state: JobState, schedule: Schedule, known_ms: int | Non
     that blocked the slot.
     """
     skip, slot_ms = state.facts.last_skip, lost_overlaps.unlisted_slot_ms(state, schedule, known_ms)
-    if skip is None or slot_ms is None:
+    if slot_ms is None:
         return None
+    assert skip is not None
     last_ms = backlog.end_of_backlog_ms(state, schedule, slot_ms, now_ms)
     if last_ms > slot_ms:
         spans = give_reasons(schedule, slot_ms, last_ms, [(range(slot_ms, last_ms + 1), "busy")])
@@ -230,7 +231,7 @@ def settle_before_new_schedule(
 
 
 def _may_have_waiting_slots(state: JobState, due_ms: int, now_ms: int) -> bool:
-    if due_ms <= now_ms or may_skip_past_slots(state, now_ms):
+    if due_ms <= now_ms or may_skip_past_slots(state, due_ms, now_ms):
         return True
     return delayed_from_ms(state.facts, now_ms, is_one_off=False) is not None
 

@@ -90,7 +90,8 @@ def ended_reruns(state: JobState) -> list[tuple[int, int]]:
     """Return for each ended request the slot of its run, and the slot that this run was to repair."""
     pairs = []
     for request in run_requests.ended(state).values():
-        if request.slot_ms is not None and request.rerun_of_ms is not None:
+        if request.rerun_of_ms is not None:
+            assert request.slot_ms is not None
             pairs.append((request.slot_ms, request.rerun_of_ms))
     return pairs
 

@@ -67,7 +67,7 @@ def _first_unsettled_of_job_in_code_ms(state: JobState, schedule: Schedule, now_
     future_ms = now_ms + 1
     if due_ms is None:
         start_ms = future_ms  # The job is new, or its last slot has been settled.
-    elif not _skips_future_slots(schedule, due_ms, now_ms) and not may_skip_past_slots(state, now_ms):
+    elif not _skips_future_slots(schedule, due_ms, now_ms) and not may_skip_past_slots(state, due_ms, now_ms):
         start_ms = min(due_ms, future_ms)  # The normal case.
     elif state.newest is None or _newest_run_hides_others(state, now_ms):
         start_ms = future_ms  # The due time is wrong, and nothing else shows which past slots have run.
@@ -81,13 +81,12 @@ def _first_unsettled_of_job_in_code_ms(state: JobState, schedule: Schedule, now_
     return _first_slot_from(start_ms, state, schedule, now_ms)
 
 
-def may_skip_past_slots(state: JobState, now_ms: int) -> bool:
+def may_skip_past_slots(state: JobState, due_ms: int, now_ms: int) -> bool:
     """Return whether a future due time may have jumped over past slots, because the job has several schedules.
 
     For example, a claim at 10:00 under a daily schedule makes tomorrow due, although an hourly schedule also has 11:00.
     """
-    due_ms = state.facts.due_ms
-    if due_ms is None or due_ms <= now_ms or state.facts.is_overridden:
+    if due_ms <= now_ms or state.facts.is_overridden:
         return False
     return len(registry.schedules_in_code(state.metadata)) > 1
 

@@ -18,7 +18,8 @@ from leaselib.schedules import At
 def mark(state: JobState, moved_ms: int) -> MetadataChanges:
     """Return the changes that remember a one-off's time when it is moved to now. A second move keeps the first time."""
     schedule, earlier = schedule_of(state), state.facts.early_start
-    if not isinstance(schedule, At) or schedule.slot_ms == moved_ms:
+    assert isinstance(schedule, At)
+    if schedule.slot_ms == moved_ms:
         return {}
     is_second_move = earlier is not None and earlier.moved_ms == schedule.slot_ms
     original_ms = earlier.original_ms if earlier is not None and is_second_move else schedule.slot_ms
