@@ -112,3 +112,8 @@ def test_end_of_a_delay_settles_no_later_slot():
 )
 def test_overdue_one_off_in_code_is_missed_unless_a_pause_keeps_it_waiting(metadata, is_missed):
     assert failed_runs.missed_last_slot_ms(job(text=ONCE, **metadata), NOW) == (8 * M if is_missed else None)
+
+
+@pytest.mark.parametrize("metadata", [{}, pause_of_all(), pause_of_all(until_ms=11 * M)])
+def test_instance_ends_no_delay_before_its_pause_has_run_out(metadata):
+    assert delays.end(job(due=8 * M, **metadata), MINUTELY, 8 * M, NOW, has_limit=False) is None
