@@ -150,12 +150,13 @@ def _can_catch_up(state: JobState, schedule: Schedule, slot_ms: int, delay: rang
     """Return whether the latest slot of a delay may start at its end."""
     facts, newest, is_one_off = state.facts, state.newest, isinstance(schedule, At)
     is_superseded = newest is not None and newest.slot_ms > slot_ms and not options.allows_overlap
-    if is_superseded and not (facts.is_stored and next_slot_ms(schedule, slot_ms) is None):
+    is_last_of_stored_job = facts.is_stored and next_slot_ms(schedule, slot_ms) is None  # It waits for runs and pauses.
+    if is_superseded and not is_last_of_stored_job:
         return False  # The store refuses the slot, because an extra run has started during the pause.
     if options.has_limit and delay.stop - slot_ms > max(options.max_late_ms, options.catch_up_ms):
         return False
     if is_one_off:
         return True
-    own_pause = facts.last_own_pause
+    own_pause = None if is_last_of_stored_job else facts.last_own_pause
     downtime_ms = delay.stop - max(slot_ms, delay.start)  # Before the pause, the slot may have waited for a thread.
     return downtime_ms < options.catch_up_ms and not (own_pause is not None and own_pause.covers(slot_ms))

@@ -1,8 +1,10 @@
 """A pause of all jobs loses no more of a backlog than a downtime of the same length."""
 
+from datetime import timedelta
+
 import pytest
 
-from leaselib import Cron, Scheduler
+from leaselib import Cron, Every, Scheduler
 from leaselib._util.clock import from_ms
 from leaselib.testing import Simulation
 from tests.support.harness import START_MS, Work, World, spec
@@ -65,3 +67,20 @@ def test_slots_in_code_that_wait_for_a_thread(is_timed, pause_ms, options, count
         world.store.resume()
     world.advance(900_000)
     assert [event.slot_ms for event in instance.events("start")] == [START_MS + 3_600_000] * count
+
+
+@pytest.mark.parametrize("pauses", [["job"], [None], ["job", None]], ids=["own", "of all jobs", "both"])
+def test_last_slot_of_a_stored_job_outlasts_short_pauses(pauses):
+    scheduler, slots = Scheduler("memory://"), []
+    scheduler.handler("send")(lambda ctx: slots.append(ctx.slot))
+    with Simulation(scheduler) as simulation:
+        last = simulation.now + timedelta(minutes=10)
+        scheduler.put_job("job", "send", Every(minutes=10, end=last + timedelta(seconds=1)))
+        simulation.advance(minutes=9)
+        for name in pauses:
+            scheduler.pause(name)
+        for name in reversed(pauses):
+            simulation.advance(minutes=2)
+            scheduler.resume(name)
+        simulation.advance(minutes=10)
+        assert (slots.count(last), scheduler.view("job").needs_rerun) == (1, False)
