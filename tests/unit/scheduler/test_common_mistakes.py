@@ -34,7 +34,8 @@ def test_other_missing_attributes_get_the_usual_error(scheduler):
 
 
 @pytest.mark.parametrize(
-    ("option", "fix"), [("retries", "ctx.retrying"), ("max_retries", "ctx.retrying"), ("timeout", "max_runtime")]
+    ("option", "fix"),
+    [("retries", "retry_on=OSError"), ("max_retries", "retry_on=OSError"), ("timeout", "Use max_runtime")],
 )
 def test_guessed_option_names_its_equivalent(scheduler, option, fix):
     options = {option: 3}
@@ -44,7 +45,7 @@ def test_guessed_option_names_its_equivalent(scheduler, option, fix):
         lambda: scheduler.handler("other", **options),
         lambda: scheduler.put_jobs([{"name": "job", "handler": "remind", "schedule": LATER, **options}]),
     ):
-        with pytest.raises(ConfigurationError, match=f"Unknown option '{option}'.* Use {fix}"):
+        with pytest.raises(ConfigurationError, match=f"Unknown option '{option}'.*{fix}"):
             call()
 
 
