@@ -212,8 +212,9 @@ def test_checkpoint_moves_with_an_export(command, has_crashed, tmp_path):
     assert (new.starts, new.slots, new.sent) == ([(2, UUID(int=7))], old.slots[:1], ["tea"])
 
 
-def test_export_of_a_finished_job_has_no_checkpoint(site):
-    site.play(fail_at(60))
+@pytest.mark.parametrize(("position", "minutes"), [(60, 100), (None, 5)], ids=["finished", "reset"])
+def test_export_has_no_checkpoint_that_no_try_needs(site, position, minutes):
+    site.play(fail_at(position), minutes=minutes)
     assert '"resume"' not in export(site.store)
 
 

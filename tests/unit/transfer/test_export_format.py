@@ -76,11 +76,16 @@ runs = st.builds(
     result=st.sampled_from([None, "false", '{"cursor":7}']),
     result_error=st.none(),  # Only a success has one.
 )
+try_checkpoints = st.none() | st.sampled_from(["0", '{"page":3}'])
 stored_jobs = st.builds(
     JobItem,
     names,
-    stored=st.builds(StoredItem, definitions, retentions, times, times, st.none(), later_tries, early_starts)
-    | st.builds(StoredItem, definitions, retentions, times, st.none(), times, later_tries, early_starts),
+    stored=st.builds(
+        StoredItem, definitions, retentions, times, times, st.none(), later_tries, early_starts, try_checkpoints
+    )
+    | st.builds(
+        StoredItem, definitions, retentions, times, st.none(), times, later_tries, early_starts, try_checkpoints
+    ),
     pause=st.none() | pauses,
     paused_from_ms=st.none() | times,
     is_bulk_pause=st.booleans(),
