@@ -244,7 +244,7 @@ def test_runs_that_the_rollback_handed_over_respect_later_changes(database, new_
     operator = RollbackOperator(site, old_url, new_url, direction, changes)
 
     with site.application(operator.end_rollback()) as worker:
-        until(lambda: "moved" in site.sent, "the reminder at its new time")
+        until(lambda: worker.view("moved").state == "success", "the reminder at its new time")
         assert not worker.store.unfinished(users)
         assert site.sent == ["moved"]
         # The last step reruns the only work that is still wanted, and that was done under neither URL.
