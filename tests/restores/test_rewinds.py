@@ -311,6 +311,8 @@ OTHERS = {f"other-{number}": Mark(1, 500_000) for number in range(KEPT_MARKS)}
         pytest.param({"a": Mark(6, 500)}, False, id="raised after the clock was set back"),
         pytest.param(OTHERS, False, id="evicted"),
         pytest.param({"a": Mark(4, 500)}, True, id="lower"),
+        pytest.param({"a": Mark(4, 1_000)}, True, id="lower, from the same millisecond"),
+        pytest.param({"a": Mark(4, 3_000)}, False, id="lowered by a late duplicate"),
         pytest.param({"b": Mark(9, 500_000)}, True, id="absent"),
         pytest.param(dict.fromkeys(OTHERS, Mark(1, 500)), True, id="absent among older marks"),
         pytest.param(

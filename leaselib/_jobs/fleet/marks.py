@@ -61,6 +61,7 @@ def lost_marks(seen: Marks, found: Marks) -> list[Mark]:
             may_be_evicted = newer_count >= KEPT_MARKS and mark.at_ms < newest_ms - MIN_ENTRY_AGE_MS // 2
             if not may_be_evicted:
                 lost.append(mark)
-        elif found[name].number < mark.number:
+        elif found[name].number < mark.number and found[name].at_ms <= mark.at_ms:
+            # A lower mark that was written later is only the late duplicate of an earlier write.
             lost.append(mark)
     return lost
