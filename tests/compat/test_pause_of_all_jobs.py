@@ -96,14 +96,14 @@ def test_previous_release_can_end_an_unfinished_pause(store, old_command):
     ("workers", "pauses", "resumes"),
     [
         (["old", "new"], "old", "new"),
-        pytest.param(["old", "new"], "new", "new", marks=pytest.mark.release),
-        pytest.param(["old"], "new", "new", marks=pytest.mark.release),
-        pytest.param(["new"], "old", "new", marks=pytest.mark.release),
-        pytest.param(["new"], "old", "timed", marks=pytest.mark.release),
-        pytest.param(["new"], "2.1", "new", marks=pytest.mark.release),
-        pytest.param(["new"], "2.1", "timed", marks=pytest.mark.release),
-        pytest.param(["old", "new"], "new", "old", marks=pytest.mark.release),
-        pytest.param(["old"], "new", "timed", marks=pytest.mark.release),
+        (["old", "new"], "new", "new"),
+        (["old"], "new", "new"),
+        (["new"], "old", "new"),
+        (["new"], "old", "timed"),
+        (["new"], "2.1", "new"),
+        (["new"], "2.1", "timed"),
+        (["old", "new"], "new", "old"),
+        (["old"], "new", "timed"),
     ],
 )
 def test_instances_of_both_releases_obey_a_pause_of_either(url, tmp_path, workers, pauses, resumes):

@@ -7,7 +7,6 @@ from contextlib import closing
 import pytest
 
 from leaselib import PostgresStore
-from tests.support.plugins.tiers import release_except
 from tests.support.releases import RELEASES, extract_release
 from tests.support.servers.postgres_servers import postgres_server
 from tests.support.stores.postgres_schemas import describe_schema
@@ -36,7 +35,7 @@ def server():
         yield server
 
 
-@pytest.mark.parametrize("release", release_except(RELEASES, RELEASES[0], RELEASES[-1]))
+@pytest.mark.parametrize("release", RELEASES)
 def test_schema_of_each_release_gets_the_objects_of_a_new_one(server, release, tmp_path):
     new = open_and_describe(server)
     assert "function execute_request_9" in new

@@ -11,7 +11,7 @@ from tests.contract.store_driver import JOB, StoreDriver, reported_run
 from tests.support.stores.store_registry import each_store
 
 
-@each_store("memory", others=pytest.mark.release)
+@each_store("memory", others=pytest.mark.slow)
 @pytest.mark.parametrize(
     "options",
     [

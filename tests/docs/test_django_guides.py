@@ -60,7 +60,6 @@ for path in ("/exports/name", "/exports/name/reminders.csv", "/jobs/"):
 """
 
 
-@pytest.mark.release
 def test_example_project_reads_the_store_outside_atomic_requests(tmp_path):
     DjangoExample(tmp_path / "project").run("manage.py", "shell", "-c", VIEWS_THAT_READ_THE_STORE)
 

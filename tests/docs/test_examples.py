@@ -20,7 +20,7 @@ def standalone_examples():
             continue
         for number, block in enumerate(pages.code_blocks(page), start=1):
             if pages.file_name(block) is None:
-                marks = () if page == pages.README else pytest.mark.release
+                marks = () if page == pages.README else pytest.mark.slow
                 yield pytest.param(block, id=f"{page.stem}-{number}", marks=marks)
 
 
@@ -45,13 +45,13 @@ def test_example_runs_as_a_script(project, block):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 def test_long_job_runs_as_a_script(project):
     project.write("example.py", pages.example("long-jobs.md", "worker.py"))
     assert "Importing order 9 in attempt 1" in project.run(*RUN_EXAMPLE)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 def test_pytest_example_passes(project):
     for block in pages.code_blocks("testing.md"):
@@ -101,7 +101,7 @@ def successful_slots(url):
     return slots
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 def test_postgresql_transaction_books_once_per_successful_run(project):
     project.write("example.py", pages.example("idempotency.md", "DATABASE_URL"))

@@ -66,7 +66,7 @@ def test_normal_start(options, limit):
     assert to_ms(site.run(SLOT_MS).started_at) - SLOT_MS == pytest.approx(time_ms(limit) - SLOT_MS, rel=0.02)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @just_before_and_after
 @pytest.mark.parametrize(("options", "limit"), [(options, limit) for options, _, limit, _ in ROWS])
 def test_wait_for_a_thread(options, limit, offset_ms, outcome):

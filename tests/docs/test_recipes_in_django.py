@@ -6,7 +6,7 @@ import pytest
 
 from tests.docs.django_settings import mail_settings
 
-pytestmark = [pytest.mark.release, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 JOBS = """
 from django.core.mail import mail_admins

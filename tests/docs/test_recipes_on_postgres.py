@@ -129,7 +129,6 @@ check_out(order(2))
 """
 
 
-@pytest.mark.release
 def test_django_saves_an_order_whose_job_cannot_be_stored(project):
     with postgres_server() as server:
         url = make_url(server.url())

@@ -12,7 +12,7 @@ import pytest
 from tests.docs import pages
 from tests.support.operators.browser import PHONE, launch_browser, open_page
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 CLIPPED_TABLES = "tables => tables.filter(table => table.scrollWidth > table.clientWidth).map(table => table.innerText)"
 

@@ -262,7 +262,7 @@ def test_fixture_makes_every_test_eager(project):
     assert "2 passed" in project.run("pytest", "test_shop.py")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 def test_lock_keeps_enqueued_jobs_from_overlapping(project):
     with postgres_server() as server:

@@ -1,4 +1,4 @@
-"""The CI scripts run every test between them, and each commit runs every test of a store or framework."""
+"""The CI scripts run every test between them, and a measurement decides which tests wait for a release."""
 
 import os
 import re
@@ -9,26 +9,17 @@ from collections import Counter
 
 import pytest
 
+from tests.support.plugins import skip_summary, tier_measurement, tiers
+from tests.support.plugins.tier_measurement import (
+    MAX_COST_S,
+    MAX_FIRST_COST_S,
+    STORES_AND_FRAMEWORKS,
+    choose_names,
+    file_of,
+)
 from tests.support.programs import PROJECT_ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
-
-STORES_AND_FRAMEWORKS = (
-    "tests/contract/",
-    "tests/integration/frameworks/",
-    "tests/integration/postgres/",
-    "tests/integration/redis/",
-    "tests/integration/sqlite/",
-    "tests/lease_rules/",
-    "tests/pauses/contract/",
-    "tests/transactions/postgres/",
-    "tests/transactions/sqlite/",
-)
-WHOLE_SITES = (
-    "tests/integration/frameworks/test_example_",
-    "tests/integration/frameworks/test_production_settings.py",
-)
-"""These tests serve a whole site for up to a minute each, so one case of each file suffices on each commit."""
 
 
 def collect(arguments):
@@ -41,25 +32,15 @@ def collect(arguments):
 
 def cases_run_by(file, containing=""):
     """Return the cases that the pytest commands in a script, or in the README, select."""
-    commands = re.findall(r'bin/pytest"? -n \S+(.*?)(?: ;;)?$', (PROJECT_ROOT / file).read_text("utf-8"), re.MULTILINE)
+    commands = re.findall(
+        r'bin/pytest"? -n \S+(.*?)(?: ;;| \|\| .*)?$', (PROJECT_ROOT / file).read_text("utf-8"), re.MULTILINE
+    )
     commands = [arguments for arguments in commands if containing in arguments]
     assert commands, f"{file} has no pytest command."
     return [case for arguments in commands for case in collect(shlex.split(arguments))]
 
 
-def subjects_of(cases):
-    """Return the files and test functions among these cases that need a case on each commit."""
-    subjects = set()
-    for case in cases:
-        if case.startswith(WHOLE_SITES):
-            subjects.add(case.partition("::")[0])
-        elif case.startswith(STORES_AND_FRAMEWORKS):
-            subjects.add(case.partition("[")[0])
-    return subjects
-
-
-@pytest.mark.release
-def test_each_case_runs_in_one_tier_and_each_store_or_framework_test_on_each_commit():
+def test_each_case_runs_in_one_tier_and_each_file_of_a_store_or_framework_on_each_commit():
     on_each_commit = cases_run_by("README.md") + cases_run_by(".ci/run")
     before_a_release = cases_run_by(".ci/release", "-m release")  # Its other stages repeat tests.
     everything = collect(["--release"])
@@ -67,8 +48,54 @@ def test_each_case_runs_in_one_tier_and_each_store_or_framework_test_on_each_com
     runs = Counter(on_each_commit + before_a_release)
     assert {case: runs[case] for case in everything if runs[case] != 1} == {}
 
-    only_before_a_release = subjects_of(everything) - subjects_of(on_each_commit)
-    assert only_before_a_release == set(), "Mark one case of each of these `slow` instead of `release`."
+    only_before_a_release = set(map(file_of, everything)) - set(map(file_of, on_each_commit))
+    assert [file for file in only_before_a_release if file.startswith(STORES_AND_FRAMEWORKS)] == []
+
+
+CHEAP, COSTLY = MAX_COST_S, 2 * MAX_COST_S
+
+
+@pytest.mark.parametrize(
+    ("costs", "default_cases", "names"),
+    [
+        ({"a.py::f[1]": CHEAP, "a.py::f[2]": COSTLY}, [], {"a.py::f[2]"}),
+        ({"a.py::f[1]": COSTLY, "a.py::f[2]": COSTLY, "a.py::g": CHEAP}, [], {"a.py::f"}),
+        ({"a.py::f[1]": 2 * COSTLY, "a.py::f[2]": COSTLY, "b.py::f": CHEAP}, [], {"a.py::f[1]"}),
+        ({"a.py::f[1]": COSTLY}, ["a.py::g"], {"a.py::f"}),
+        ({"a.py::f": 2 * MAX_FIRST_COST_S}, [], {"a.py::f"}),
+        ({"tests/contract/a.py::f": 2 * MAX_FIRST_COST_S}, [], set()),
+    ],
+)
+def test_costly_cases_are_listed_but_each_file_keeps_its_cheapest(costs, default_cases, names):
+    assert choose_names(costs, default_cases) == names
+
+
+MEASURED_TESTS = f"""
+import time, pytest
+pytestmark = pytest.mark.slow
+def test_cheap(): pass
+def test_needs_a_program(): pytest.skip()
+def test_costly(): time.sleep({2 * MAX_COST_S / tier_measurement.WAIT_WEIGHT})
+"""
+
+
+def test_measurement_rewrites_only_the_lines_of_its_files(tmp_path):
+    listing = tmp_path / "release_tier.txt"
+    listing.write_text("other.py::test_other\ntest_a.py::test_cheap\ntest_a.py::test_gone\n")
+    (tmp_path / "test_a.py").write_text(MEASURED_TESTS)
+    (tmp_path / "conftest.py").write_text(
+        f"import pathlib, {tiers.__name__} as tiers; tiers.RELEASE_TIER = pathlib.Path({str(listing)!r})\n"
+        "pytest_plugins = ['tests.conftest']\n"
+    )
+    environment = {
+        **os.environ,
+        "PYTEST_ADDOPTS": "",
+        "PYTHONPATH": str(PROJECT_ROOT),
+    }
+    environment.pop(skip_summary.NO_SKIPS_VARIABLE, None)
+    command = [sys.executable, "-m", "pytest", "-n", "1", "-p", "no:django", "--release", "--measure-tiers"]
+    subprocess.run(command, cwd=tmp_path, env=environment, check=True)
+    assert listing.read_text() == "other.py::test_other\ntest_a.py::test_costly\ntest_a.py::test_needs_a_program\n"
 
 
 def test_release_script_refuses_a_shallow_clone(tmp_path):

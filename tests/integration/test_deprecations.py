@@ -73,7 +73,7 @@ def test_which_warnings_fail_a_test(tmp_path, is_ci):
     assert set(re.findall(r"FAILED \S*::(\w+)", output)) == expected, output
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 @in_ci_and_outside
 def test_deprecation_during_collection_is_shown_and_stops_only_ci(tmp_path, is_ci):

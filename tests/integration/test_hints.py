@@ -197,7 +197,7 @@ def test_hints_do_not_wait_for_the_replies_to_earlier_ones(url, proxy, monkeypat
         assert proxy.accepted == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_both_sides_reconnect_although_the_web_process_makes_no_call(proxy):
     with web_process(proxy.url) as web, dedicated_worker(proxy.url) as worker:
         worker.wait_until_listening(web)

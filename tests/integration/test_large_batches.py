@@ -32,7 +32,7 @@ def import_invoices(store, text):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("write", [put_invoices, import_invoices])
-@pytest.mark.parametrize("kind", ["plain", *(pytest.param(k, marks=pytest.mark.release) for k in ("quotes", "emoji"))])
+@pytest.mark.parametrize("kind", ["plain", "quotes", "emoji"])
 def test_large_jobs_are_split_into_small_requests(store, write, kind):
     with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
         assert write(store, TEXTS[kind]) == COUNT

@@ -107,7 +107,7 @@ def test_start_check_delays_no_claim_and_is_repeated(caplog):
     assert caplog.text.count("stored jobs then never run") == 1
 
 
-@pytest.mark.parametrize("fault", ["slow", pytest.param("silent", marks=pytest.mark.release)])
+@pytest.mark.parametrize("fault", ["slow", "silent"])
 def test_alert_of_a_shutdown_leaves_before_the_stop_timeout(postgres, fault):
     subjects = []
     with Proxy(("127.0.0.1", postgres.port)) as proxy:

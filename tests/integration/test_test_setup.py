@@ -78,7 +78,7 @@ def test_missing_docker_skips_with_install_command():
         container_port("redis:8", 6379, program="redis-server").__enter__()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize(("no_skips", "exit_code"), [("", 0), ("1", 1)])
 def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit_code):
@@ -94,7 +94,7 @@ def test_skips_are_summarized_once_and_can_fail_the_run(tmp_path, no_skips, exit
     assert result.returncode == exit_code
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 def test_clone_without_the_history_is_reported_but_does_not_fail_the_run(tmp_path):
     (tmp_path / "test_sample.py").write_text(
@@ -109,7 +109,7 @@ def test_clone_without_the_history_is_reported_but_does_not_fail_the_run(tmp_pat
 RELEASE_TESTS = """
 import pytest
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("number", [1, 2])
 def test_all(number): pass

@@ -24,7 +24,7 @@ def site(capsys):
         yield site
 
 
-@pytest.mark.parametrize("reminders", [1_200, pytest.param(20_000, marks=pytest.mark.release)])
+@pytest.mark.parametrize("reminders", [1_200, 20_000])
 def test_outage_among_many_jobs_is_named_after_a_pause_and_one_form_sends_each_mail_once(site, reminders):
     site.put_reminders(reminders, timedelta(hours=5))
     mails = site.traffic(4, each_minute=3)

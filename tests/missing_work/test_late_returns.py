@@ -13,7 +13,7 @@ from tests.missing_work.store_world import store_world
 from tests.support.harness import Work
 from tests.support.stores.store_registry import each_store
 
-pytestmark = each_store("memory", others=pytest.mark.release, variants=False)
+pytestmark = each_store("memory", others=pytest.mark.slow, variants=False)
 
 SLOW = Work(25_000)
 

@@ -9,7 +9,7 @@ from leaselib import StoreError
 from leaselib._leases.requests import GetJobStates, UpdateJobMetadata
 from leaselib._leases.store_errors import RejectionError
 from tests.missing_work.reminder_site import JOB, Site, fail, is_finish, is_next_try
-from tests.support.plugins.tiers import release_except
+from tests.support.plugins.tiers import slow_except
 
 ERRORS = {
     "unreachable": lambda: StoreError("The store is unreachable.", transient=True),
@@ -65,7 +65,7 @@ class FailingStore:
         return self._execute([request], timeout)[0]
 
 
-@pytest.mark.parametrize("duration_s", release_except([1, 10, 15], 10))
+@pytest.mark.parametrize("duration_s", slow_except([1, 10, 15], 10))
 @pytest.mark.parametrize("moment", MOMENTS)
 @pytest.mark.parametrize("kind", ERRORS)
 def test_brief_error_of_the_whole_store_costs_no_try(site, failure_alerts, kind, moment, duration_s):

@@ -200,7 +200,7 @@ def caller(store, ending):
         db.engine.dispose()
 
 
-on_each_store = each_store("memory", others=pytest.mark.release, variants=False)
+on_each_store = each_store("memory", others=pytest.mark.slow, variants=False)
 in_memory = pytest.mark.parametrize("store_name", ["memory"])
 withdrawing = pytest.mark.parametrize("method", ["cancel", "delete_job"])
 

@@ -118,11 +118,11 @@ class Site:
     ("incident", "is_brief"),
     [
         (replaced_sqlite_file, False),
-        pytest.param(replaced_sqlite_file, True, marks=pytest.mark.release),
-        pytest.param(killed_redis, False, marks=pytest.mark.release),
-        pytest.param(killed_redis, True, marks=pytest.mark.release),
-        pytest.param(pg_restore, False, marks=pytest.mark.release),
-        pytest.param(pg_restore, True, marks=pytest.mark.release),
+        (replaced_sqlite_file, True),
+        (killed_redis, False),
+        (killed_redis, True),
+        (pg_restore, False),
+        (pg_restore, True),
     ],
 )
 def test_one_offs_wait_for_a_review_and_other_jobs_go_on(incident, is_brief, tmp_path, monkeypatch, capsys):
@@ -153,7 +153,7 @@ def test_one_offs_wait_for_a_review_and_other_jobs_go_on(incident, is_brief, tmp
 
 
 @system
-@pytest.mark.release
+@pytest.mark.slow
 def test_failover_repeats_no_mail_of_an_instance_that_still_waits_for_the_silent_primary(capsys):
     with RedisServer() as primary, replica_of(primary) as replica, ExitStack() as stack:
         routes = [stack.enter_context(Proxy(("127.0.0.1", primary.port))) for _ in range(2)]
@@ -190,7 +190,7 @@ def test_stop_ends_the_wait_for_the_other_instances():
 
 
 @system
-@pytest.mark.release
+@pytest.mark.slow
 def test_failover_to_a_replica_that_is_a_second_behind_stops_no_waiting_job(capsys):
     with RedisServer() as primary, replica_of(primary) as replica, ExitStack() as stack:
         proxy = stack.enter_context(Proxy(("127.0.0.1", primary.port)))
@@ -214,7 +214,7 @@ def test_failover_to_a_replica_that_is_a_second_behind_stops_no_waiting_job(caps
 
 
 @system
-@pytest.mark.release
+@pytest.mark.slow
 def test_restart_that_loses_nothing_holds_nothing(capsys):
     with RedisServer({"appendonly": "yes", "appendfsync": "always"}) as server, ExitStack() as stack:
         site = Site(server.url(), stack, instances=2, mail_s=0.05)

@@ -20,7 +20,7 @@ from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._util import clock
 from leaselib._util.patience import note_reply
 from leaselib.stores import Deadline
-from tests.support.plugins.tiers import release_except
+from tests.support.plugins.tiers import slow_except
 from tests.support.records.job_records import START, Records
 from tests.support.records.scripted_records import outage
 
@@ -195,7 +195,7 @@ def find_repeated(site):
             yield f"repeated: {channel.name} sent {subject!r} {count} times in an hour"
 
 
-@pytest.mark.parametrize("seed", release_except(range(60), *range(8)))
+@pytest.mark.parametrize("seed", slow_except(range(60), *range(8)))
 def test_each_channel_reports_each_failing_job_in_time(seed, monkeypatch, caplog):
     caplog.set_level(logging.CRITICAL, "leaselib")
     site = random_site(seed, monkeypatch)
@@ -206,9 +206,9 @@ def test_each_channel_reports_each_failing_job_in_time(seed, monkeypatch, caplog
     assert not problems, f"{problems[0]} ({site})"
 
 
-@pytest.mark.parametrize("stop_s", release_except(range(8, 48, 2), 10, 16, 24))
-@pytest.mark.parametrize("reply_s", release_except([1.3, 3, 4], 3))
-@pytest.mark.parametrize("call_s", release_except([1, 3], 3))
+@pytest.mark.parametrize("stop_s", slow_except(range(8, 48, 2), 10, 16, 24))
+@pytest.mark.parametrize("reply_s", slow_except([1.3, 3, 4], 3))
+@pytest.mark.parametrize("call_s", slow_except([1, 3], 3))
 def test_stop_on_a_slow_store_does_not_spend_its_time_on_saved_alerts(stop_s, reply_s, call_s, monkeypatch):
     failures = [(2, "report"), (2, "backup"), (2, "cleanup"), (stop_s, "billing")]
     site = Site(monkeypatch, failures, [Channel("mail", call_s, 0)], reply_s, [stop_s], stop_timeout_s=10)

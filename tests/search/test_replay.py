@@ -8,7 +8,6 @@ import pytest
 from tests.search.mutation.bugs import BUGS
 from tests.search.mutation.detectors import installed
 from tests.search.random_operations.explorer import Walk
-from tests.support.plugins.tiers import release_except
 from tests.support.programs import PROJECT_ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -21,17 +20,14 @@ def replay(arguments):
 
 @pytest.mark.parametrize(
     "arguments",
-    release_except(
-        [
-            "deploys --seed 1",
-            "random_operations --seed 1",
-            "random_operations --seed 1 --store sqlite",
-            "seeded_core --seed 1",
-            "stress --seed 0 --workload restarts",
-            "workdays --seed 4001",
-        ],
+    [
+        "deploys --seed 1",
         "random_operations --seed 1",
-    ),
+        "random_operations --seed 1 --store sqlite",
+        "seeded_core --seed 1",
+        "stress --seed 0 --workload restarts",
+        "workdays --seed 4001",
+    ],
 )
 def test_seed_is_replayed(arguments):
     result = replay(arguments)

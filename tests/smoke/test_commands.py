@@ -65,7 +65,7 @@ def test_function_runs_in_another_process():
     assert in_a_run(lambda ctx: ctx.call(math.factorial, 5)) == 120
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "is_awaited"), [(0, True), (1, False)])
 def test_only_a_successful_command_waits_for_its_background_process(tmp_path, caplog, status, is_awaited):
     work = "import sys, time; time.sleep(4); open(sys.argv[1], 'w').close()"
@@ -75,13 +75,13 @@ def test_only_a_successful_command_waits_for_its_background_process(tmp_path, ca
     assert ("the run lasts until" if is_awaited else "which were killed") in caplog.text
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_timeout_ends_a_background_process():
     program = "import subprocess, sys; subprocess.Popen([sys.executable, '-c', 'import time; time.sleep(600)'])"
     assert isinstance(in_a_run(lambda ctx: ctx.run([sys.executable, "-c", program], timeout=3)), TimeoutExpired)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["stop", "kill"])
 def test_descendants_end_with_the_instance(ending):
     with socket.create_server(("127.0.0.1", 0)) as server, running(INSTANCE, server.getsockname()[1]) as instance:

@@ -10,7 +10,7 @@ from leaselib import Every, Scheduler, SQLiteStore, StoreError
 from tests.smoke.programs import INTERRUPT, expect_line, running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 CLAIMANT = """
 import sys, uuid

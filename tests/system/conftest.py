@@ -18,7 +18,7 @@ PASSED = pytest.StashKey[bool]()
 
 
 def pytest_generate_tests(metafunc):
-    """Run cluster tests on the stores in `--stores`. By default, use SQLite and mark the other stores `release`."""
+    """Run cluster tests on the stores in `--stores`. By default, use SQLite and mark the other stores `slow`."""
     if "cluster_store" not in metafunc.fixturenames:
         return
     option = metafunc.config.getoption("--stores")
@@ -27,7 +27,7 @@ def pytest_generate_tests(metafunc):
     for name in CLUSTER_STORES:
         if name in selected:
             is_variant = option is None and name != "sqlite"
-            parameters.append(pytest.param(name, marks=pytest.mark.release if is_variant else ()))
+            parameters.append(pytest.param(name, marks=pytest.mark.slow if is_variant else ()))
     metafunc.parametrize("cluster_store", parameters)
 
 

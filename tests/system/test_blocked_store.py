@@ -60,7 +60,6 @@ def recorder(database):
         scheduler.stop()
 
 
-@pytest.mark.release
 def test_stop_does_not_wait_for_the_store_and_reports_runs_as_lost(scheduler, recorder, database):
     scheduler.add(lambda ctx: ctx.sleep(10), once_in(), name="raises")
     scheduler.add(lambda ctx: ctx.signal.wait(10), once_in(), name="returns")
@@ -127,7 +126,6 @@ def test_outage_is_reported_once_and_aborts_handlers_unless_they_opt_out(schedul
     assert len(recorder.events("store_ok")) == 1
 
 
-@pytest.mark.release
 def test_start_returns_during_an_outage_and_jobs_run_afterwards(scheduler, recorder, database):
     scheduler.store.ping()  # This creates the file.
     scheduler.add(lambda: None, Every(0.1), name="tick", lease=9)  # Requests time out after three seconds.
@@ -145,7 +143,6 @@ def test_start_returns_during_an_outage_and_jobs_run_afterwards(scheduler, recor
     assert len(recorder.events("store_error")) == 1
 
 
-@pytest.mark.release
 def test_three_second_lock_loses_no_slot_and_reports_no_error(sqlite_cluster):
     cluster = sqlite_cluster
     # Allow overlaps, because the previous run's finish may be waiting for the lock.

@@ -13,7 +13,7 @@ DISTURBANCES = [
     "call_in_signal_handler",
     "interrupt_by_signal",
     "fork",
-    pytest.param("interrupt_by_gevent", marks=pytest.mark.release),
+    "interrupt_by_gevent",
 ]
 
 

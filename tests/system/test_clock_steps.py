@@ -69,7 +69,6 @@ def stop_and_check_missed_slots(cluster, stepped_at):
     assert_started_once(cluster.facts())
 
 
-@pytest.mark.release
 def test_jobs_continue_when_the_clock_is_set_back_and_corrected(cluster, clock):
     long_job = {"name": "long", "do": "sleep", "seconds": 5 * LEASE_S, "every_ms": due_in(1)}
     cluster.boot(2, TICK, long_job, env=clock.environment, lease=2 * LEASE_S)
@@ -91,7 +90,6 @@ def test_jobs_continue_when_the_clock_is_set_back_and_corrected(cluster, clock):
     assert not cluster.events("lost", t=lambda t: t < corrected_at)
 
 
-@pytest.mark.release
 def test_ten_year_step_needs_no_extra_time_or_memory(cluster, clock):
     (instance,) = cluster.boot(1, TICK, env=clock.environment)
     cluster.wait("start", count=3)

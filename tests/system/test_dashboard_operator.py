@@ -119,7 +119,7 @@ def test_typed_times_are_local_across_daylight_saving_time(browser, cluster_url,
         check_layout(page, tmp_path / "upcoming.png")
 
 
-@pytest.mark.parametrize("count", [12, pytest.param(1_100, marks=pytest.mark.release)])
+@pytest.mark.parametrize("count", [12, 1_100])
 def test_one_of_two_repairs_is_stopped_and_the_other_finishes(browser, cluster_url, tmp_path, count):
     sent, failed, is_fixed = [], [], threading.Event()
     scheduler = Scheduler(cluster_url, jitter=0)
@@ -170,7 +170,6 @@ def test_one_of_two_repairs_is_stopped_and_the_other_finishes(browser, cluster_u
     assert sorted(sent) == wanted
 
 
-@pytest.mark.release
 def test_slot_of_a_hung_call_is_rerun_only_by_its_own_form_which_warns(browser, cluster_url, tmp_path):
     calls, may_end = [], threading.Event()
     scheduler = Scheduler(cluster_url, jitter=0, heartbeat=0.5, lease=2)

@@ -5,7 +5,7 @@ import pytest
 from tests.support.cluster import due_in
 from tests.support.operators.browser import expect, launch_browser, open_page, serve_dashboard
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 def test_page_shows_start_and_takeover_within_two_seconds(cluster):

@@ -36,7 +36,7 @@ SCRIPTS = {
 @pytest.mark.parametrize(
     ("script", "gets_hint"),
     [
-        pytest.param(script, gets_hint, id=name, marks=() if gets_hint else pytest.mark.release)
+        pytest.param(script, gets_hint, id=name, marks=() if gets_hint else pytest.mark.slow)
         for name, (script, gets_hint) in SCRIPTS.items()
     ],
 )

@@ -8,7 +8,6 @@ import sys
 import pytest
 
 from tests.support.cluster import CLUSTER_STORES, Cluster, due_in, has_exited, slots_between
-from tests.support.plugins.tiers import release_except
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
@@ -18,7 +17,7 @@ EXIT_OPTIONS = {"lease": 6, "heartbeat": 0.5, "stop_timeout": 2 * EXIT_S}
 SHORT_STOP_TIMEOUT_S = 0.5
 
 
-@pytest.fixture(params=release_except(["sqlite", "redis", "postgres"], "sqlite"))
+@pytest.fixture(params=["sqlite", "redis", "postgres"])
 def cluster(request, tmp_path):
     """A cluster whose `spawn` uses EXIT_OPTIONS."""
     with CLUSTER_STORES[request.param](tmp_path) as url, contextlib.closing(Cluster(url, tmp_path)) as cluster:
@@ -83,7 +82,6 @@ def test_unresponsive_handler_delays_the_exit_only_by_the_stop_timeout(cluster, 
         assert stopped["seconds"] >= SHORT_STOP_TIMEOUT_S - 0.01
 
 
-@pytest.mark.release
 def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
     lease_s = 3.0
     tick = {"name": "tick", "do": "quick", "every_ms": 400}
@@ -100,7 +98,7 @@ def test_heartbeats_and_new_runs_continue_after_the_main_thread_ends(cluster):
 
 @pytest.mark.parametrize(
     "method",
-    ["fork", pytest.param("spawn", marks=pytest.mark.release), pytest.param("forkserver", marks=pytest.mark.release)],
+    ["fork", "spawn", "forkserver"],
 )
 def test_multiprocessing_child_hands_over_when_its_target_returns(cluster, method):
     frequent = job("sleep", every_ms=250, overlap="allow", catch_up=0, max_late=0.2)
@@ -117,9 +115,9 @@ def test_multiprocessing_child_hands_over_when_its_target_returns(cluster, metho
 @pytest.mark.parametrize(
     ("child_exit", "status"),
     [
-        pytest.param("os._exit", 0, marks=pytest.mark.release),
+        ("os._exit", 0),
         ("return", 0),
-        pytest.param("sys.exit", 7, marks=pytest.mark.release),
+        ("sys.exit", 7),
     ],
 )
 def test_child_forked_by_a_handler_exits_and_leaves_the_run_to_its_parent(cluster, child_exit, status):

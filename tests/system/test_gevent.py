@@ -38,10 +38,10 @@ SERVE = "gevent.pywsgi.WSGIServer(('127.0.0.1', 0), print).serve_forever()"
 @pytest.mark.parametrize(
     ("main", "number", "status"),
     [
-        pytest.param(WAIT, signal.SIGTERM, -signal.SIGTERM, marks=pytest.mark.release),
+        (WAIT, signal.SIGTERM, -signal.SIGTERM),
         (SERVE, signal.SIGTERM, -signal.SIGTERM),
-        pytest.param(SERVE, signal.SIGINT, -signal.SIGINT, marks=pytest.mark.release),
-        pytest.param("scheduler.run_forever()", signal.SIGTERM, 0, marks=pytest.mark.release),
+        (SERVE, signal.SIGINT, -signal.SIGINT),
+        ("scheduler.run_forever()", signal.SIGTERM, 0),
     ],
 )
 def test_stop_signal_hands_over(tmp_path, main, number, status):
@@ -76,7 +76,6 @@ with Scheduler("memory://"):
 """
 
 
-@pytest.mark.release
 def test_starting_a_process_does_not_run_ready_greenlets_in_the_child():
     result = subprocess.run([sys.executable, "-c", STARTS_A_PROCESS], capture_output=True, text=True, timeout=60)
     assert (result.returncode, result.stdout, result.stderr) == (0, "once ", "")
@@ -98,7 +97,6 @@ print(len(store.jobs()))
 """
 
 
-@pytest.mark.release
 def test_greenlets_can_wait_for_a_connection_of_a_store_that_was_opened_before_patching(tmp_path):
     """That is the order under `gunicorn --preload`. Waiting with a native lock held would block every greenlet."""
     with postgres_servers.place(tmp_path) as url:
@@ -127,7 +125,6 @@ with launcher.lock:
 """
 
 
-@pytest.mark.release
 def test_lock_of_a_worker_that_is_patched_after_its_fork_excludes_other_greenlets():
     """A native reentrant lock would admit every greenlet of the thread that holds it."""
     command = [sys.executable, "-c", PATCHES_AFTER_A_FORK]

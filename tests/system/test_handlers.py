@@ -187,7 +187,7 @@ def test_listener_exceptions_are_logged_and_affect_nothing_else(scheduler, caplo
     assert all(record.exc_info for record in records)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_blocked_listener_delays_no_heartbeat_claim_or_abort(scheduler):
     lease_s = 2.5
     listener_entered = threading.Event()

@@ -34,7 +34,7 @@ def test_sigterm_hands_over_within_two_heartbeats_and_uses_no_attempt(cluster):
     cluster.stop_all()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     instances = cluster.boot(2, lease=LONG_LEASE_S)
     cluster.add(instances, name="work", do="raise_on_abort", every_ms=due_in(0.2), max_attempts=1)
@@ -42,7 +42,7 @@ def test_handler_that_raises_its_own_exception_on_stop_is_handed_over(cluster):
     cluster.stop_all()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_handler_that_returns_on_stop_succeeds(cluster):
     cluster.add(cluster.boot(2, lease=LONG_LEASE_S), name="work", do="return_on_abort", every_ms=due_in(0.2))
     start = cluster.wait("start")
@@ -51,7 +51,7 @@ def test_handler_that_returns_on_stop_succeeds(cluster):
     assert (run.status, run.attempt, run.token) == ("success", 1, start["token"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_only_crashes_count_against_max_attempts(cluster):
     instances = cluster.boot(4)
     job = {"name": "work", "do": "hold", "every_ms": due_in(0.3), "max_attempts": 2}

@@ -15,7 +15,7 @@ import pytest
 from tests.support.programs import PROJECT_ROOT
 from tests.support.servers.proxy import Proxy
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
 
 PINS = 2  # The descriptors with which a SQLite connection marks its file as in use. They are kept for reuse.
 WORKERS = 4

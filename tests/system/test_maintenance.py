@@ -14,7 +14,7 @@ from tests.support.servers.postgres_servers import majors, postgres_server
 from tests.support.servers.redis_servers import RedisServer
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.release, pytest.mark.system]
+pytestmark = [pytest.mark.slow, pytest.mark.system]
 
 
 class Site:

@@ -103,7 +103,6 @@ def test_run_survives_rejected_logins_and_its_success_is_stored(start_server):
     assert [len(recorder.events(name)) for name in ("start", "lost", "store_error")] == [1, 0, 1]
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("start_server", [redis_logins, postgres_logins], ids=["redis", "postgres"])
 def test_one_off_that_fails_during_rejected_logins_gets_its_next_try(start_server):
     may_fail, tries = threading.Event(), []
@@ -135,7 +134,6 @@ def test_one_off_that_fails_during_rejected_logins_gets_its_next_try(start_serve
     assert len(tries) == 2
 
 
-@pytest.mark.release
 def test_one_offs_on_every_shard_get_their_next_try_after_rejected_logins():
     may_fail, failed, sent = threading.Event(), set(), []
     orders = list(range(12))

@@ -32,7 +32,7 @@ def test_only_the_default_stop_timeout_is_shortened(monkeypatch, variable):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "timeout_ms"),
     [

@@ -13,7 +13,7 @@ def startup_job(name, **options):
     return {"name": name, "do": "quick", "every_ms": CENTURY_MS, "run_on_start": True, **options}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_simultaneous_and_staggered_starts_share_one_run(cluster):
     jobs = [startup_job(f"job-{number}", overlap="allow" if number % 2 else "skip") for number in range(10)]
     names = [job["name"] for job in jobs]

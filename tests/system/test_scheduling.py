@@ -45,7 +45,7 @@ def test_each_slot_runs_once_on_four_instances(cluster):
         assert all(run.slot > cutoff for run in cluster.store.unfinished([name]))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_short_interval_does_not_drift(cluster):
     job = {"name": "tick", "do": "sleep", "seconds": 0.2, "every_ms": 400, "jitter": 0, "overlap": "allow"}
     for offset_s in (0, 0.35):  # Start the instances out of phase.
@@ -67,7 +67,7 @@ def test_short_interval_does_not_drift(cluster):
         assert min(delays[-3:]) < 1, delays
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_instances_with_the_same_name_run_each_slot_once(cluster):
     cluster.excuse("S26", why="both processes are given the same name")
     cluster.boot(2, TICK, runner="api", lease=LONG_LEASE_S)
@@ -80,7 +80,7 @@ def test_instances_with_the_same_name_run_each_slot_once(cluster):
     assert_all_started(cluster.facts(), "tick", slots_between(300, first_ms, last_ms))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_default_names_differ_despite_equal_host_and_pid(cluster):
     cluster.boot(2, TICK, conf={"patch_identity": True}, lease=LONG_LEASE_S)
     cluster.wait("start", count=4)
@@ -91,7 +91,7 @@ def test_default_names_differ_despite_equal_host_and_pid(cluster):
     assert_started_once(cluster.facts())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_overlap_option_applies_across_instances(cluster):
     slow = {"do": "sleep", "seconds": 0.55, "every_ms": 400, "catch_up": 0, "jitter": 0.02}
     cluster.boot(3, {"name": "skip", **slow}, {"name": "allow", "overlap": "allow", **slow}, lease=LONG_LEASE_S)
@@ -110,7 +110,7 @@ def test_overlap_option_applies_across_instances(cluster):
     cluster.stop_all()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_only_the_latest_slot_within_the_window_is_caught_up(cluster):
     every_ms = due_in(-2)
     jobs = [
@@ -144,7 +144,7 @@ def peak_concurrency(facts):
     return peak
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_jobs_due_together_all_run_within_the_worker_limit(cluster):
     instances = cluster.boot(2, max_workers=4, lease=5)
     every_ms = due_in(0.8)
@@ -160,7 +160,7 @@ def test_jobs_due_together_all_run_within_the_worker_limit(cluster):
         assert 1 <= peak_concurrency(cluster.facts(pid=instance.pid)) <= 4
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_slot_without_a_free_worker_is_reported_and_not_claimed(cluster):
     instances = cluster.boot(2, max_workers=4, max_late=1, catch_up=1, lease=10, heartbeat=1)
     every_ms = due_in(0.8)
@@ -180,7 +180,7 @@ def test_slot_without_a_free_worker_is_reported_and_not_claimed(cluster):
     cluster.stop_all()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deploying_a_new_schedule_starts_no_extra_runs(cluster):
     orphan_ms = wall_ms() - 1000
     assert cluster.store.claim("removed", from_ms(orphan_ms), "token", "old", lease=0.01, max_late=60).outcome == "won"

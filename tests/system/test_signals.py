@@ -10,7 +10,6 @@ import psutil
 import pytest
 
 from tests.support.cluster import has_exited
-from tests.support.plugins.tiers import release_except
 from tests.support.waiting import until
 from tests.system.scripts import Outcome, run_script, running_script, stored_runs
 
@@ -53,7 +52,7 @@ MAIN_THREAD_ACTIVITIES = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("activity", release_except(MAIN_THREAD_ACTIVITIES, "sleeps", "ends"))
+@pytest.mark.parametrize("activity", MAIN_THREAD_ACTIVITIES)
 def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):
     outcome = run_script(tmp_path, "start_work()", MAIN_THREAD_ACTIVITIES[activity])
     assert outcome.status == -signal.SIGTERM
@@ -61,7 +60,7 @@ def test_sigterm_hands_over_and_then_terminates_the_process(tmp_path, activity):
     assert outcome.runs == ["handed-over"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_sigterm_under_uvicorn_hands_over_despite_a_non_daemon_thread(tmp_path):
     script = """
         import uvicorn
@@ -134,7 +133,7 @@ def test_applications_sigterm_handler_is_kept(tmp_path, setup, output):
     assert outcome == Outcome(status=3, output=output, runs=["running"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("process_name", [b"worker", "büro".encode(), b"\xff"])
 @pytest.mark.skipif(sys.platform != "linux", reason="leaselib finds such handlers in /proc, which needs Linux.")
 def test_sigterm_handler_installed_in_c_is_kept(tmp_path, process_name):
@@ -178,7 +177,7 @@ FORKING_PARENTS = {
 }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("parent", FORKING_PARENTS)
 def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
     script = """
@@ -191,10 +190,10 @@ def test_pool_worker_gets_the_original_signal_handlers(tmp_path, parent):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("parent", release_except(FORKING_PARENTS, "main thread"))
+@pytest.mark.parametrize("parent", FORKING_PARENTS)
 @pytest.mark.parametrize(
     "age_s",
-    [0, pytest.param(1.5, marks=pytest.mark.release)],
+    [0, 1.5],
     ids=["before its scheduler starts", "after its scheduler starts"],
 )
 def test_forked_child_can_be_terminated(tmp_path, parent, age_s):
@@ -267,7 +266,7 @@ def all_threads_exited(pid):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", release_except(FORK_METHODS, "os.fork"))
+@pytest.mark.parametrize("method", FORK_METHODS)
 def test_forked_child_runs_jobs_and_hands_them_over_when_it_exits(tmp_path, method):
     with running_script(tmp_path, SERVING_CHILD, FORK_METHODS[method]) as parent:
         pid = int(next(line for line in parent.stdout if line.strip().isdigit()))
@@ -358,7 +357,7 @@ SIGNAL_DURING_IMPORT = """
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["SIGTERM", pytest.param("SIGINT", marks=pytest.mark.release)])
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
 @pytest.mark.parametrize(
     ("module", "call"),
     [

@@ -23,21 +23,19 @@ WORK = "time.sleep(0.7)"  # Longer than the poll interval of run_forever(), and 
 CTRL_C = "os.kill(os.getpid(), signal.SIGINT); time.sleep(0.3)"
 
 
-def release(*values, id):
-    return pytest.param(*values, id=id, marks=pytest.mark.release)
-
-
 @pytest.mark.parametrize(
     ("body", "main", "status"),
     [
         pytest.param(f"{STOP}; {WORK}", RUN_FOREVER, 0, id="run_forever"),
-        release(f"{STOP}; {WORK}", COMMAND, 0, id="command"),
-        release(f"{STOP}; {WORK}", EXIT_HOOK, 0, id="exit hook"),
-        release(f"{STOP}; send_sigterm(); {WORK}", RUN_FOREVER, 0, id="SIGTERM"),
-        release(f"{STOP}; send_sigterm(); {WORK}", "scheduler.start(); idle()", -signal.SIGTERM, id="SIGTERM, start"),
-        release(f"{STOP}; {CTRL_C}; {WORK}", COMMAND, 0, id="Ctrl-C"),
-        release(f"scheduler.stop(); scheduler.start(); started.set(); {WORK}", EXIT_HOOK, 0, id="restart"),
-        release(WORK, f"scheduler.on('start', lambda event: scheduler.stop()); {RUN_FOREVER}", 0, id="listener"),
+        pytest.param(f"{STOP}; {WORK}", COMMAND, 0, id="command"),
+        pytest.param(f"{STOP}; {WORK}", EXIT_HOOK, 0, id="exit hook"),
+        pytest.param(f"{STOP}; send_sigterm(); {WORK}", RUN_FOREVER, 0, id="SIGTERM"),
+        pytest.param(
+            f"{STOP}; send_sigterm(); {WORK}", "scheduler.start(); idle()", -signal.SIGTERM, id="SIGTERM, start"
+        ),
+        pytest.param(f"{STOP}; {CTRL_C}; {WORK}", COMMAND, 0, id="Ctrl-C"),
+        pytest.param(f"scheduler.stop(); scheduler.start(); started.set(); {WORK}", EXIT_HOOK, 0, id="restart"),
+        pytest.param(WORK, f"scheduler.on('start', lambda event: scheduler.stop()); {RUN_FOREVER}", 0, id="listener"),
     ],
 )
 def test_exit_waits_for_the_outcome(tmp_path, body, main, status):
@@ -45,7 +43,6 @@ def test_exit_waits_for_the_outcome(tmp_path, body, main, status):
     assert (outcome.status, outcome.runs[-1]) == (status, "success")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("stop_timeout", "body", "main"),
     [

@@ -54,7 +54,7 @@ def test_killed_runner_is_taken_over_within_a_lease_and_two_heartbeats(cluster):
     assert len(cluster.facts("start")) == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_run_is_interrupted_when_its_attempts_are_exhausted(cluster):
     cluster.add(cluster.boot(3), name="work", do="hold", every_ms=due_in(0.3), max_attempts=2)
     second = kill_and_expect_takeover(cluster, cluster.wait("start"))
@@ -68,7 +68,7 @@ def test_run_is_interrupted_when_its_attempts_are_exhausted(cluster):
     assert len(cluster.facts("start")) == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_slot_during_a_dead_runners_lease_is_skipped_and_the_old_run_is_taken_over(cluster):
     instances = cluster.boot(2)
     next_ms, every_ms = slot_in(2, min_interval_ms=3500)
@@ -88,7 +88,7 @@ def test_slot_during_a_dead_runners_lease_is_skipped_and_the_old_run_is_taken_ov
     cluster.wait_status("job", old_ms, "success")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_takeover_before_the_next_slot_makes_that_slot_an_overlap(cluster):
     instances = cluster.boot(2)
     next_ms, every_ms = slot_in(4)
@@ -104,7 +104,7 @@ def test_takeover_before_the_next_slot_makes_that_slot_an_overlap(cluster):
     cluster.wait_status("job", old_ms, "success")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_next_slot_before_the_takeover_supersedes_the_dead_run(cluster):
     instances = cluster.boot(2)
     # An instance that is newer than the attempt would take it over as soon as its lease ends.
@@ -142,7 +142,7 @@ def test_starting_instance_takes_over_a_dead_run_only_if_no_newer_slot_is_due(cl
     assert len(cluster.facts("start")) == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_takeover_follows_the_stored_lease_rather_than_the_backups_option(cluster):
     runner, backup = cluster.boot(2)
     every_ms = due_in(0.2)
@@ -156,7 +156,7 @@ def test_takeover_follows_the_stored_lease_rather_than_the_backups_option(cluste
     assert run.lease == 20
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_next_attempt_resumes_from_the_checkpoint_after_a_crash_and_a_hand_over(cluster):
     cluster.add(cluster.boot(3), name="work", do="checkpoint_and_hold", every_ms=due_in(0.2))
     first = cluster.wait("checkpointed", attempt=1)

@@ -23,7 +23,7 @@ from tests.support.servers.ports import free_port
 from tests.support.waiting import until
 from tests.system.server_commands import apache_config
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 JOBS = """
 from leaselib import Scheduler

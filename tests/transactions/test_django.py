@@ -8,7 +8,6 @@ import pytest
 
 from tests.support.hosts.web import Project
 from tests.support.plugins import nested
-from tests.support.plugins.tiers import release_except
 from tests.support.servers import postgres_servers, redis_servers
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -45,7 +44,7 @@ def test_rule_holds_beside_pauses_tries_and_missing_names(project, subtests):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("kind", release_except(["sqlite", "redis", "redis-cluster", "postgres"], "redis"))
+@pytest.mark.parametrize("kind", ["sqlite", "redis", "redis-cluster", "postgres"])
 def test_jobs_of_one_commit(project, subtests, kind):
     servers = {
         "redis": redis_servers.RedisServer,
@@ -64,9 +63,9 @@ def test_jobs_of_one_commit(project, subtests, kind):
     [
         ("django", {"DATABASE": "default"}),
         ("django", {"URL": "sqlite:///jobs.db"}),
-        pytest.param("django", {"URL": "memory://"}, marks=pytest.mark.release),
-        pytest.param("django", {"URL": "memory://", "TEST_URL": "sqlite:///test.db"}, marks=pytest.mark.release),
-        pytest.param("pytest", {"DATABASE": "default"}, marks=pytest.mark.release),
+        ("django", {"URL": "memory://"}),
+        ("django", {"URL": "memory://", "TEST_URL": "sqlite:///test.db"}),
+        ("pytest", {"DATABASE": "default"}),
         ("pytest", {"URL": "redis://127.0.0.1:1"}),  # Tests never connect to it.
     ],
     ids=str,

@@ -14,7 +14,6 @@ from leaselib._monitoring.reports.display import FINDING_LABELS
 from leaselib.cli._application_database import check_transactions
 from tests.support.hosts.web import Project
 from tests.support.plugins import nested
-from tests.support.plugins.tiers import release_except
 from tests.support.servers import postgres_servers, redis_servers
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(300)]
@@ -53,19 +52,19 @@ def run(subtests, project, name):
     nested.run_pytest(subtests, project, "tests_of_shop.py")
 
 
-@pytest.mark.parametrize("setup", release_except(SETUPS, "django-pgbouncer", "flask-psycopg2", "flask-file"))
+@pytest.mark.parametrize("setup", SETUPS)
 def test_single_calls(project, subtests):
     project.environment["SHOP_CALLS"] = "singles"
     run(subtests, project, "rule_table.py")
 
 
-@pytest.mark.parametrize("setup", release_except(SETUPS, "django-file"))
+@pytest.mark.parametrize("setup", SETUPS)
 def test_pairs_of_calls(project, subtests):
     project.environment["SHOP_CALLS"] = "pairs"
     run(subtests, project, "rule_table.py")
 
 
-@pytest.mark.parametrize("setup", release_except([*ON_POSTGRESQL, "django-pool"], "django-postgres", "flask-psycopg2"))
+@pytest.mark.parametrize("setup", [*ON_POSTGRESQL, "django-pool"])
 def test_last_write(project, subtests):
     run(subtests, project, "last_write.py")
     assert "s3cret" not in (project.server.folder / "postgres.log").read_text()
@@ -83,7 +82,7 @@ with open_site() as site:
 """
 
 
-@pytest.mark.parametrize("setup", release_except(SETUPS, "django-separate", "flask-file"))
+@pytest.mark.parametrize("setup", SETUPS)
 def test_check_says_whether_jobs_commit_with_the_rows(project, setup):
     project.write("check.py", CHECK)
     lines = project.run("check.py").splitlines()

@@ -15,7 +15,7 @@ from tests.support.plugins.deadlines import deadline
 from tests.support.processes import has_exited
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(60)]
 TOLERANCE_S = 2.0
 """Tests run in parallel, so they allow more delay than the demo normally does."""
 PROGRAM = f"""

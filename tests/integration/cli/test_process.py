@@ -64,8 +64,8 @@ def test_watch_redraws_and_restores_cursor(db):
     [
         ((*LEASELIB, "watch", "--plain"), {}, True),
         ((*WITHOUT_EXTRAS, "watch"), {}, True),
-        pytest.param((*LEASELIB, "watch"), {"NO_COLOR": "1"}, False, marks=pytest.mark.release),
-        pytest.param((*LEASELIB, "watch"), {"TERM": "dumb"}, False, marks=pytest.mark.release),
+        ((*LEASELIB, "watch"), {"NO_COLOR": "1"}, False),
+        ((*LEASELIB, "watch"), {"TERM": "dumb"}, False),
     ],
 )
 def test_watch_falls_back_to_lines(db, command, environment, colored):
@@ -74,7 +74,6 @@ def test_watch_falls_back_to_lines(db, command, environment, colored):
     assert ("\x1b[" in terminal.raw) == colored
 
 
-@pytest.mark.release
 def test_watch_pages_through_all_jobs(db):
     names = [f"job-{number:02}" for number in range(40)]
     for name in names:

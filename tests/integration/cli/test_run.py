@@ -15,7 +15,7 @@ from tests.support.cluster import CLUSTER_STORES
 from tests.support.schedulers.fast_polling import override_timing
 from tests.support.waiting import until
 
-SERVER_MARKS = [pytest.mark.system, pytest.mark.release]
+SERVER_MARKS = [pytest.mark.system, pytest.mark.slow]
 
 
 @pytest.fixture(

@@ -62,7 +62,6 @@ def test_names_do_not_break_inside_a_word_on_a_laptop(browser):
             assert (path, page.evaluate(BROKEN_WORDS), page.evaluate(IS_TOO_WIDE)) == (path, [], False)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("size", [LAPTOP, {"width": 800, "height": 800}, PHONE], ids=["laptop", "tablet", "phone"])
 def test_very_long_name_does_not_widen_the_page(browser, size):
     store, paths = shop("x" * 150)

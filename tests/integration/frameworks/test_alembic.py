@@ -8,7 +8,6 @@ import pytest
 from leaselib import At, open_store
 from tests.docs import pages
 from tests.support.hosts.web import Project
-from tests.support.plugins.tiers import release_except
 from tests.support.servers.postgres_servers import postgres_server
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -63,28 +62,14 @@ def operations(project):
     ("project", "setup"),
     [
         ("sqlite", f"{IMPORT}; Migrate(app, db); Jobs(app)"),
-        pytest.param("sqlite", f"Jobs(app); {IMPORT}; Migrate(app, db)", marks=pytest.mark.release),
-        pytest.param(
-            "sqlite", f"{IMPORT}; app.app_context().push(); Jobs(app); Migrate(app, db)", marks=pytest.mark.release
-        ),
-        pytest.param(
-            "sqlite",
-            f"{IMPORT}; del app.config['LEASELIB_URL']; Jobs(app); Migrate(app, db)",
-            marks=pytest.mark.release,
-        ),
-        pytest.param("sqlite", f"{IMPORT}; Migrate(app, db); Jobs()", marks=pytest.mark.release),
-        pytest.param(
-            "sqlite",
-            f"import leaselib; scheduler = leaselib.Scheduler(os.environ['STORE']); {IMPORT}; Migrate(app, db)",
-            marks=pytest.mark.release,
-        ),
-        pytest.param("sqlite", f"import leaselib; {IMPORT}; Migrate(app, db)", marks=pytest.mark.release),
-        pytest.param(
-            "postgres?schema=public&create=1", f"Jobs(); {IMPORT}; Migrate(app, db)", marks=pytest.mark.release
-        ),
-        pytest.param(
-            "postgres", f"{IMPORT}; Jobs(app); Migrate(app, db, include_schemas=True)", marks=pytest.mark.release
-        ),
+        ("sqlite", f"Jobs(app); {IMPORT}; Migrate(app, db)"),
+        ("sqlite", f"{IMPORT}; app.app_context().push(); Jobs(app); Migrate(app, db)"),
+        ("sqlite", f"{IMPORT}; del app.config['LEASELIB_URL']; Jobs(app); Migrate(app, db)"),
+        ("sqlite", f"{IMPORT}; Migrate(app, db); Jobs()"),
+        ("sqlite", f"import leaselib; scheduler = leaselib.Scheduler(os.environ['STORE']); {IMPORT}; Migrate(app, db)"),
+        ("sqlite", f"import leaselib; {IMPORT}; Migrate(app, db)"),
+        ("postgres?schema=public&create=1", f"Jobs(); {IMPORT}; Migrate(app, db)"),
+        ("postgres", f"{IMPORT}; Jobs(app); Migrate(app, db, include_schemas=True)"),
         ("postgres?schema=public&create=1", f"{IMPORT}; Jobs(app); Migrate(app, db)"),
     ],
     indirect=["project"],
@@ -103,7 +88,7 @@ def test_flask_migrate_drops_only_the_projects_own_tables(project, setup):
     assert project.store.get_job("renewal")
 
 
-@pytest.mark.parametrize("project", release_except(["sqlite", "postgres"], "sqlite"), indirect=True)
+@pytest.mark.parametrize("project", ["sqlite", "postgres"], indirect=True)
 def test_plain_alembic_gets_a_warning_and_the_manuals_filter_works(project):
     assert "migrations" not in [finding.what for finding in project.store.diagnose()]
     project.run("alembic", "init", "migrations")

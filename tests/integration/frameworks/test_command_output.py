@@ -11,7 +11,6 @@ import pytest
 from leaselib.cli import COMMANDS
 from leaselib.integrations._worker_log import worker_log
 from tests.support.hosts.web import Project
-from tests.support.plugins.tiers import release_except
 from tests.support.servers.ports import free_port
 from tests.support.waiting import until
 
@@ -83,7 +82,7 @@ def project(tmp_path):
 
 @pytest.mark.system
 @pytest.mark.slow
-@pytest.mark.parametrize("command", release_except(HOSTS, "django leaselib worker", "flask run --port {port}"))
+@pytest.mark.parametrize("command", HOSTS)
 def test_project_without_jobs_gets_one_warning(project, command):
     with project.running(*command.format(port=free_port()).split()):
         until(lambda: HOSTS[command] in project.output(), "the warning", 40)
@@ -93,7 +92,7 @@ def test_project_without_jobs_gets_one_warning(project, command):
 
 @pytest.mark.system
 @pytest.mark.slow
-@pytest.mark.parametrize("command", release_except(HOSTS, "django leaselib worker", "flask run --port {port}"))
+@pytest.mark.parametrize("command", HOSTS)
 def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, command):
     project.write("shop/apps.py", LATE_DJANGO_JOB)
     project.append("app.py", "jobs.every(1, name='late')(lambda: None)")
@@ -104,7 +103,6 @@ def test_job_that_is_registered_late_in_loading_prevents_the_warning(project, co
 
 @pytest.mark.system
 @pytest.mark.slow
-@pytest.mark.slow  # It needs gunicorn.
 def test_check_for_jobs_starts_no_polling_thread_in_a_servers_master(project):
     project.append("app.py", THREAD_REPORT)
     with project.running("gunicorn", "--preload", "--bind", f"127.0.0.1:{free_port()}", "app:app"):

@@ -11,7 +11,6 @@ from leaselib import open_store
 from tests.support.hosts.web import Project, responds
 from tests.support.operators.browser import expect, launch_browser, open_page
 from tests.support.plugins import nested
-from tests.support.plugins.tiers import release_except
 from tests.support.servers import postgres_servers
 from tests.support.servers.ports import free_port
 from tests.support.waiting import until
@@ -93,11 +92,8 @@ def test_runserver_runs_jobs_only_in_the_serving_process(project):
     [
         "manage.py runserver --noreload {port}",
         "gunicorn --bind 127.0.0.1:{port} --workers 2 website.wsgi",
-        pytest.param("uvicorn --port {port} website.asgi:application", marks=pytest.mark.release),
-        pytest.param(
-            "uvicorn --port {port} --workers 2 --timeout-worker-healthcheck 30 website.asgi:application",
-            marks=pytest.mark.release,
-        ),
+        "uvicorn --port {port} website.asgi:application",
+        "uvicorn --port {port} --workers 2 --timeout-worker-healthcheck 30 website.asgi:application",
     ],
 )
 def test_known_server_runs_jobs_without_a_request(project, command):
@@ -115,7 +111,7 @@ make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("start", [True, pytest.param(False, marks=pytest.mark.release)])
+@pytest.mark.parametrize("start", [True, False])
 def test_unknown_server_starts_jobs_on_its_first_request_unless_disabled(project, start):
     port = free_port()
     project.append(SETTINGS_FILE, f"LEASELIB['START'] = {start}")
@@ -407,7 +403,7 @@ def delete_sessions(ctx):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("database", ["sqlite", pytest.param("postgres", marks=pytest.mark.release)])
+@pytest.mark.parametrize("database", ["sqlite", "postgres"])
 def test_run_can_finish_in_a_django_transaction(project, database, request):
     if database == "postgres":
         use_postgres(project, request.getfixturevalue("postgres"))
@@ -501,15 +497,11 @@ unittest.main("shop.tests")
 @pytest.mark.parametrize(
     ("command", "settings"),
     [
-        pytest.param(("manage.py", "test"), "URL=None, DATABASE='default'", marks=pytest.mark.release),
+        (("manage.py", "test"), "URL=None, DATABASE='default'"),
         (("runner.py",), ""),
-        pytest.param(
-            ("pytest", "--ds=website.settings", "shop/tests.py"),
-            "URL=None, DATABASE='default'",
-            marks=pytest.mark.release,
-        ),
-        pytest.param(("manage.py", "test"), "URL=None", marks=pytest.mark.release),
-        pytest.param(("manage.py", "test"), "TEST_URL='sqlite:///test.db'", marks=pytest.mark.release),
+        (("pytest", "--ds=website.settings", "shop/tests.py"), "URL=None, DATABASE='default'"),
+        (("manage.py", "test"), "URL=None"),
+        (("manage.py", "test"), "TEST_URL='sqlite:///test.db'"),
     ],
 )
 def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings):
@@ -527,8 +519,8 @@ def test_djangos_tests_do_not_write_to_the_real_store(project, command, settings
     "database",
     [
         "sqlite",
-        pytest.param("postgres", marks=pytest.mark.release),
-        pytest.param("postgres with TEST_URL", marks=pytest.mark.release),
+        "postgres",
+        "postgres with TEST_URL",
     ],
 )
 def test_djangos_tests_can_put_jobs_in_their_transactions(project, request, subtests, database):
@@ -721,15 +713,11 @@ def test_missing_driver_error_warns_that_django_will_switch_to_it(project):
     ("settings", "message"),
     [
         ("LEASELIB = {'URL': None}", "no store URL"),
-        pytest.param(
-            "LEASELIB = {'DATABASE': '', 'NAMESPACE': 'shop', 'START': False}",
-            "no store URL",
-            marks=pytest.mark.release,
-        ),
-        pytest.param("LEASELIB = {'URL': 'sqlite:///'}", "has no path", marks=pytest.mark.release),
-        pytest.param("DATABASES = {}", "LEASELIB['DATABASE']", marks=pytest.mark.release),
-        pytest.param("DATABASES = {'default': {}}", "has no ENGINE", marks=pytest.mark.release),
-        pytest.param("DATABASES['default']['NAME'] = ':memory:'", "plain file path", marks=pytest.mark.release),
+        ("LEASELIB = {'DATABASE': '', 'NAMESPACE': 'shop', 'START': False}", "no store URL"),
+        ("LEASELIB = {'URL': 'sqlite:///'}", "has no path"),
+        ("DATABASES = {}", "LEASELIB['DATABASE']"),
+        ("DATABASES = {'default': {}}", "has no ENGINE"),
+        ("DATABASES['default']['NAME'] = ':memory:'", "plain file path"),
     ],
 )
 def test_only_processes_that_use_the_store_need_its_settings(project, settings, message):
@@ -754,7 +742,7 @@ exec(source.replace({name!r}, "renamed"), vars(utils))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", release_except(["_TestState", "saved_data"], "_TestState"))
+@pytest.mark.parametrize("name", ["_TestState", "saved_data"])
 def test_tests_never_use_the_real_store_if_django_renames_its_private_state(project, name):
     project.append("sitecustomize.py", RENAME_IN_DJANGO.format(name=name))
     project.write("shop/tests.py", PAUSING_TEST)

@@ -82,8 +82,8 @@ HANDLER = "scheduler.handler('remind')(lambda: None)"
     ("pool", "jobs"),
     [
         (True, HANDLER),
-        pytest.param({"min_size": 3}, THREE_JOBS, marks=pytest.mark.release),
-        pytest.param({"max_size": 6}, HANDLER, marks=pytest.mark.release),
+        ({"min_size": 3}, THREE_JOBS),
+        ({"max_size": 6}, HANDLER),
     ],
 )
 def test_pool_that_jobs_can_exhaust_is_reported_with_a_size_that_suffices(tmp_path, pool, jobs):
@@ -93,7 +93,6 @@ def test_pool_that_jobs_can_exhaust_is_reported_with_a_size_that_suffices(tmp_pa
     assert "no issues" in check_pool(tmp_path, suggested, jobs)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pool", "jobs", "options"),
     [
@@ -131,7 +130,6 @@ app.run()
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("size", "is_reported"), [(3, True), (4, False)])
 def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     (tmp_path / "django_server.py").write_text(FIRST_REQUEST)
@@ -141,7 +139,6 @@ def test_server_logs_a_pool_that_jobs_can_exhaust(tmp_path, size, is_reported):
     assert ["has 3 connections, and 3 jobs" in log for log in (django_log, flask_log)] == [is_reported] * 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "is_reported"),
     [

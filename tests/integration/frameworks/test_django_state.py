@@ -344,17 +344,17 @@ def run_with_backend(folder, program, backend, *arguments):
     "when",
     [
         "once",
-        pytest.param("unless flagged", marks=pytest.mark.release),
+        "unless flagged",
         "always",
-        pytest.param("at creation", marks=pytest.mark.release),
+        "at creation",
     ],
 )
 @pytest.mark.parametrize(
     "wrapper",
     [
         "add_execute_wrapper",
-        pytest.param("add_new_closure", marks=pytest.mark.release),
-        pytest.param("add_two_of_a_kind", marks=pytest.mark.release),
+        "add_new_closure",
+        "add_two_of_a_kind",
         "replace_cursor",
     ],
 )
@@ -416,7 +416,6 @@ def test_handlers_listeners_and_alerts_inherit_nothing_from_earlier_calls(tmp_pa
     assert states == [["public", 0, "/shop/", "/shop/media/", True]] * 12
 
 
-@pytest.mark.slow
 def test_coroutines_that_outlive_their_jobs_share_one_thread_and_so_one_connection(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", LATE_COROUTINES)
@@ -430,7 +429,6 @@ def test_async_code_works_as_in_a_management_command(tmp_path, case):
     assert "True" in project.run("program.py").splitlines()
 
 
-@pytest.mark.slow
 def test_end_of_a_job_leaves_a_cache_pool_to_the_other_threads(tmp_path):
     project = Project(tmp_path)
     project.write("program.py", SHARED_POOL)

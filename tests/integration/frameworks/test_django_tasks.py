@@ -153,7 +153,7 @@ print(default_task_backend.get_result({id!r}).return_value)
 """
 
 
-@pytest.mark.parametrize("host", ["worker", pytest.param("gunicorn", marks=pytest.mark.release)])
+@pytest.mark.parametrize("host", ["worker", "gunicorn"])
 def test_task_survives_a_kill(project, host):
     project.write("shop/tasks.py", HANGS_ONCE)
     command = ["django", "leaselib", "worker"]

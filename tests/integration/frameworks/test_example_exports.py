@@ -10,7 +10,6 @@ import pytest
 from tests.support.hosts.example_projects import DjangoExample, FlaskExample
 from tests.support.hosts.web import responds
 from tests.support.operators.browser import expect, launch_browser, open_page
-from tests.support.plugins.tiers import release_except
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -102,7 +101,6 @@ def assert_has_stopped_polling(page):
     expect(page.locator("progress, meta[http-equiv=refresh]")).to_have_count(0)
 
 
-@pytest.mark.release
 def test_page_shows_progress_and_then_the_result_or_a_failure(web, browser, tmp_path):
     machine = worker_machine(web, tmp_path / "worker")
     larger_than_a_result = MARKUP + "x" * 70_000
@@ -138,7 +136,7 @@ def test_page_shows_progress_and_then_the_result_or_a_failure(web, browser, tmp_
             assert download_texts(page) == []
 
 
-@pytest.mark.parametrize("web", release_except([FlaskExample, DjangoExample], DjangoExample), indirect=True)
+@pytest.mark.parametrize("web", [FlaskExample, DjangoExample], indirect=True)
 def test_another_worker_finishes_the_export_of_a_killed_one(web, browser, tmp_path):
     first, second = (worker_machine(web, tmp_path / name) for name in ("first", "second"))
     texts = ["Breakfast", "Dinner", "Lunch", "Tea"]
@@ -158,7 +156,6 @@ def test_another_worker_finishes_the_export_of_a_killed_one(web, browser, tmp_pa
         assert web.wait_for_success(page.url.rpartition("/")[2]).attempt > 1
 
 
-@pytest.mark.release
 def test_page_shows_only_exports_and_keeps_polling_in_an_outage(web, browser):
     with ExitStack() as redis:
         store = redis.enter_context(web.using_store("redis"))

@@ -18,7 +18,6 @@ from leaselib.testing import Simulation
 from tests.docs import pages
 from tests.support.hosts.example_projects import DjangoExample, FlaskExample
 from tests.support.hosts.web import responds
-from tests.support.plugins.tiers import release_except
 from tests.support.servers.mail import smtp_server
 from tests.support.waiting import until
 
@@ -27,14 +26,12 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 DAY_S = 86400
 
 
-@pytest.fixture(
-    params=[FlaskExample, pytest.param(DjangoExample, marks=pytest.mark.release)], ids=lambda example: example.name
-)
+@pytest.fixture(params=[FlaskExample, DjangoExample], ids=lambda example: example.name)
 def example(request, tmp_path):
     return request.param(tmp_path / "project")
 
 
-@pytest.fixture(params=release_except(["sqlite", "redis", "postgres"], "sqlite"))
+@pytest.fixture(params=["sqlite", "redis", "postgres"])
 def example_store(request, example):
     example.environment.update(DASHBOARD_PASSWORD="sesame")
     with example.using_store(request.param) as store:
@@ -81,7 +78,6 @@ def interrupt_a_run(example, store, job, interrupt):
     assert example.wait_for_success(job).attempt > 1
 
 
-@pytest.mark.release
 def test_jobs_survive_chores(example, example_store):
     store = example_store
     example.build()

@@ -8,7 +8,6 @@ import pytest
 
 from leaselib.stores._pool import MAX_IDLE_CONNECTIONS
 from tests.support.hosts.production import JOBS, SETUPS, WORKERS, deploy
-from tests.support.plugins.tiers import release_except
 from tests.support.releases import extract_release
 from tests.support.waiting import until
 
@@ -88,10 +87,8 @@ def check_resources_return_to_their_level(site, setup):
     assert site.workers() == workers
 
 
-@pytest.mark.parametrize(
-    "preload", [True, pytest.param(False, marks=pytest.mark.release)], ids=["preload", "no_preload"]
-)
-@pytest.mark.parametrize("name", release_except(SETUPS, "django"))
+@pytest.mark.parametrize("preload", [True, False], ids=["preload", "no_preload"])
+@pytest.mark.parametrize("name", SETUPS)
 def test_jobs_do_no_harm(tmp_path, name, preload):
     with deploy(tmp_path / "project", SETUPS[name], preload=preload, **PACE) as site:
         check_answers_while_workers_change(site)
@@ -106,7 +103,6 @@ def release_0_6(tmp_path):
     return extract_release("3eda18c0", tmp_path)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("name", ["flask", "django_pool"])
 def test_release_0_6_shares_connections_between_workers(tmp_path, release_0_6, name):
     def check_repeatedly(site):
@@ -120,7 +116,6 @@ def test_release_0_6_shares_connections_between_workers(tmp_path, release_0_6, n
         check_repeatedly(site)
 
 
-@pytest.mark.release
 def test_release_0_6_leaks_connections(tmp_path, release_0_6):
     with (
         deploy(tmp_path / "project", SETUPS["django"], checkout=release_0_6, preload=False, **PACE) as site,

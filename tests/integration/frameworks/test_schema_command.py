@@ -41,7 +41,7 @@ scheduler.every(hours=1, name="report")(lambda: print("The report is done."))
 
 @pytest.mark.slow
 @pytest.mark.system
-@pytest.mark.parametrize("framework", ["flask", pytest.param("django", marks=pytest.mark.release)])
+@pytest.mark.parametrize("framework", ["flask", "django"])
 def test_printed_schema_makes_a_store_object_usable(framework, tmp_path):
     pytest.importorskip(framework)
     project = Project(tmp_path)

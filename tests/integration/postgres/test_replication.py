@@ -135,9 +135,7 @@ def test_cancelled_wait_for_the_standby_is_an_error(primary, standby, make_store
     assert store.heartbeat("job", slot, "t1", 30)
 
 
-@pytest.mark.parametrize(
-    "has_stopped", [False, pytest.param(True, marks=pytest.mark.release)], ids=["prepared", "stopped"]
-)
+@pytest.mark.parametrize("has_stopped", [False, True], ids=["prepared", "stopped"])
 @pytest.mark.parametrize(("installed", "filled_table"), [(None, "schema_version"), (7, "job_indexes"), (8, None)])
 def test_logical_replication_continues_after_the_manuals_steps(make_store, installed, filled_table, has_stopped):
     def follow_manual(containing, page="postgresql.md"):

@@ -14,7 +14,6 @@ from leaselib import Every, Scheduler
 from leaselib._leases.requests import Heartbeat
 from leaselib._util.clock import to_ms
 from leaselib.stores.postgres import grants_sql
-from tests.support.plugins.tiers import release_except
 from tests.support.servers.postgres_servers import pgbouncer
 from tests.support.stores.sql_stores import (
     MS,
@@ -165,7 +164,7 @@ def test_clients_leave_no_session_state_behind_pgbouncer(server, store, effects,
                 )
 
 
-@pytest.mark.parametrize("cleanup", release_except(["close", "garbage collection", "none"], "close"))
+@pytest.mark.parametrize("cleanup", ["close", "garbage collection", "none"])
 def test_forked_child_does_not_disturb_the_parents_sessions(server, make_store, cleanup):
     """One of the parent's two connections is almost always in use at the moment of the fork."""
     application = uuid.uuid4().hex

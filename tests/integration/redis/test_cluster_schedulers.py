@@ -49,9 +49,7 @@ def test_unannounced_runs_are_taken_over_within_the_bound(cluster, connect):
                     assert delay.total_seconds() < 2 * heartbeat_s + 1
 
 
-@pytest.mark.parametrize(
-    "fault", ["kill another node", pytest.param("freeze the epoch's node", marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize("fault", ["kill another node", "freeze the epoch's node"])
 def test_unreachable_node_stops_only_its_jobs(cluster, fault):
     if fault == "kill another node":
         node = cluster.other_node(cluster.owner(EPOCH_KEY))
@@ -122,7 +120,7 @@ def reports_cluster_down(cluster, node):
         admin.config_set("cluster-require-full-coverage", "no")
 
 
-@pytest.mark.parametrize("fault", [pytest.param(password_changed, marks=pytest.mark.release), reports_cluster_down])
+@pytest.mark.parametrize("fault", [password_changed, reports_cluster_down])
 def test_refusing_node_stops_only_its_jobs(cluster, fault):
     node = cluster.other_node(cluster.owner(EPOCH_KEY))
     affected, others = split_jobs(cluster, node)

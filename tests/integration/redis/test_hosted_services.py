@@ -128,7 +128,7 @@ def test_check_fails_if_scripts_give_wrong_results(service, check, command):
     assert service.contents() == {}
 
 
-@pytest.mark.parametrize("kind", ["service", pytest.param("cluster", marks=pytest.mark.release)])
+@pytest.mark.parametrize("kind", ["service", "cluster"])
 def test_check_leaves_the_data_as_it_was(request, connect, check, kind):
     deployment = request.getfixturevalue(kind)
     nodes = getattr(deployment, "nodes", [deployment])

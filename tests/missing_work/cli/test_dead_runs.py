@@ -116,7 +116,7 @@ def test_dead_run_without_attempts_is_closed(crash, kind, words, done, missing):
     assert (sorted(site.done), site.missing) == (done, missing)
 
 
-@pytest.mark.parametrize("kind", ["code", pytest.param("stored", marks=pytest.mark.release)])
+@pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("max_attempts", [1, 3])
 @pytest.mark.parametrize(
     "options", [{}, {"plain": True}, {"covers_missed": True}, {"covers_missed": True, "overlap": "allow"}]
@@ -253,7 +253,7 @@ def test_crash_inside_a_rerun_does_its_slot_once(crash, kind, max_attempts, word
     assert (site.done.count(4), 4 in site.missing) == (1, False)
 
 
-@pytest.mark.parametrize("kind", ["code", pytest.param("stored", marks=pytest.mark.release)])
+@pytest.mark.parametrize("kind", ["code", "stored"])
 @pytest.mark.parametrize("words", [["rerun", "job"], ["run", "job"], ["rerun", "--missing", "--yes"]])
 def test_slot_during_the_continued_run_is_lost(crash, kind, words):
     site = crash(kind)

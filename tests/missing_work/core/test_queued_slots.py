@@ -58,7 +58,7 @@ class Backlog:
 
 
 @pytest.mark.slow
-@each_store("memory", others=pytest.mark.release, variants=False)
+@each_store(variants=False)
 @both_kinds
 @pytest.mark.parametrize("names", ["a", "abc"])
 def test_slots_behind_a_long_run_are_listed_and_reported_once(sut, kind, names):

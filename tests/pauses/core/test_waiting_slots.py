@@ -186,8 +186,8 @@ def test_history_shows_every_slot(kind):
     "failing",
     [
         {3},
-        pytest.param(set(range(2, 60, 2)), marks=pytest.mark.release),
-        pytest.param(set(range(3, 70)), marks=pytest.mark.release),
+        set(range(2, 60, 2)),
+        set(range(3, 70)),
     ],
     ids=["one", "many", "all"],
 )

@@ -19,6 +19,6 @@ def database(cluster_store, stack):
     return {"sqlite": SQLiteDatabase, "postgres": PostgresDatabase, "redis": RedisDatabase}[cluster_store](stack)
 
 
-@pytest.fixture(params=["native", pytest.param("export", marks=pytest.mark.release)])
+@pytest.fixture(params=["native", pytest.param("export", marks=pytest.mark.slow)])
 def backup(request, database):
     return database if request.param == "native" else ExportFile(database.url)

@@ -5,8 +5,6 @@ import json
 import re
 from contextlib import closing, redirect_stdout
 
-import pytest
-
 from leaselib import open_store
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.requests import PutEntry
@@ -203,7 +201,3 @@ def restore_together(operators, accident):
 
 def switch_stores(old_url, new_url):
     Operator(OLD_URL=old_url, NEW_URL=new_url).follow("Switching stores")
-
-
-def before_release(*values):
-    return pytest.param(*values, marks=pytest.mark.release)

@@ -184,7 +184,6 @@ def test_store_that_was_emptied_while_the_site_went_on(site, database, backup, o
     assert operator.deleted == {"sent since", "sent since, and expired", "deleted"}
 
 
-@pytest.mark.release
 def test_store_that_is_still_empty(site, database, backup, operator):
     site.live_through(backup.back_up)
     database.empty()
@@ -194,7 +193,6 @@ def test_store_that_is_still_empty(site, database, backup, operator):
     site.check_sends_once(*site.WAITING_IN_BACKUP)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("condition", ["Was emptied", "Was emptied, and your own tables must be restored too"])
 def test_job_in_code_gets_its_last_success_back(site, database, backup, operator, condition):
     site.live_through(backup.back_up)
@@ -207,7 +205,6 @@ def test_job_in_code_gets_its_last_success_back(site, database, backup, operator
         assert [run.status for run in store.runs("report")] == ["success"]
 
 
-@pytest.mark.release
 def test_emptied_store_whose_database_must_be_restored(site, database, backup, operator):
     site.live_through(backup.back_up)
     site.go_on_through(database.empty)
@@ -218,7 +215,6 @@ def test_emptied_store_whose_database_must_be_restored(site, database, backup, o
     assert operator.deleted == {"sent since", "sent since, and expired", "deleted"}
 
 
-@pytest.mark.release
 def test_deleted_jobs_come_back_with_a_restored_database(site, backup, operator):
     site.live_through(backup.back_up)
     site.delete(*site.WAITING_IN_BACKUP)
@@ -230,7 +226,6 @@ def test_deleted_jobs_come_back_with_a_restored_database(site, backup, operator)
     assert operator.deleted == {"sent since, and expired", "deleted"}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("condition", ["Is unreadable", "Was emptied"])
 def test_redis_cluster(stack, condition):
     database = ClusterDatabase(stack)
@@ -246,7 +241,6 @@ def test_redis_cluster(stack, condition):
     site.check_sends_once(*site.WAITING_IN_BACKUP)
 
 
-@pytest.mark.release
 def test_sentinels_keep_the_restored_data(stack):
     database = SentinelDatabase(stack)
     with closing(open_store(database.url)) as store:
@@ -262,7 +256,7 @@ def test_sentinels_keep_the_restored_data(stack):
     assert database.replica.contents() == database.server.contents()
 
 
-@pytest.mark.parametrize("condition", ["Is unreadable", pytest.param("Was emptied", marks=pytest.mark.release)])
+@pytest.mark.parametrize("condition", ["Is unreadable", "Was emptied"])
 def test_completed_runs_do_not_start_again_after_a_restore(database, backup, operator, condition):
     url = database.url
     starts, release = [], threading.Event()

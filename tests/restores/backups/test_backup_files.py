@@ -107,7 +107,6 @@ def test_export_prints_the_number_of_jobs_to_check(stack):
     assert "Exported 0 stored jobs" in ExportFile(f"{url}?namespace=mistyped").try_backup().stderr
 
 
-@pytest.mark.release
 def test_backup_of_a_cluster_holds_every_node_or_fails(stack):
     database = ClusterDatabase(stack)
     backup = ExportFile(database.url)

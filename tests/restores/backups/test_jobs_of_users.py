@@ -6,7 +6,7 @@ import pytest
 
 from leaselib import At, Every, Scheduler
 from tests.restores.backups.manual import EMPTIED_WITH_TABLES
-from tests.restores.backups.procedures import RestoreOperator, before_release
+from tests.restores.backups.procedures import RestoreOperator
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -114,9 +114,7 @@ def check_only_ann_gets_mail(site, operator):
     assert site.recipients("invoice") == ["Ann"]
 
 
-@pytest.mark.parametrize(
-    "condition", ["Was emptied", before_release(EMPTIED_WITH_TABLES), before_release("Is unreadable")]
-)
+@pytest.mark.parametrize("condition", ["Was emptied", EMPTIED_WITH_TABLES, "Is unreadable"])
 def test_reminder_that_has_run_at_its_new_time_is_not_repeated(site, database, backup, operator, condition):
     site.sign_up({1: "Ann"})
     backup.back_up()
@@ -131,7 +129,6 @@ def test_reminder_that_has_run_at_its_new_time_is_not_repeated(site, database, b
     assert site.recipients("reminder") == []
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("has_run_since_backup", [False, True])
 @pytest.mark.parametrize("condition", ["Was emptied", EMPTIED_WITH_TABLES, "Is unreadable"])
 def test_reminder_that_got_its_new_time_after_the_backup_is_sent(
@@ -154,7 +151,7 @@ def test_reminder_that_got_its_new_time_after_the_backup_is_sent(
     assert site.recipients("reminder") == ["Ann"]
 
 
-@pytest.mark.parametrize("condition", [EMPTIED_WITH_TABLES, before_release("Is unreadable")])
+@pytest.mark.parametrize("condition", [EMPTIED_WITH_TABLES, "Is unreadable"])
 def test_reused_id_inherits_no_job_from_the_backup(site, database, backup, operator, condition):
     site.sign_up({1: "Ann", 2: "Bob"})
     backup.back_up()
@@ -169,7 +166,6 @@ def test_reused_id_inherits_no_job_from_the_backup(site, database, backup, opera
     assert site.recipients("reminder") == ["Ann"]
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("condition", [EMPTIED_WITH_TABLES, "Is intact"])
 def test_reused_id_inherits_no_job_that_is_newer_than_the_backup(site, database, backup, operator, condition):
     site.sign_up({1: "Ann"})

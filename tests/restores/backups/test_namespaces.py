@@ -11,7 +11,7 @@ from leaselib import At, Every, Scheduler, open_store
 from tests.docs import pages
 from tests.restores.backups.databases import ExportFile, PostgresDatabase, check
 from tests.restores.backups.manual import EMPTIED_WITH_TABLES, PAGE, section
-from tests.restores.backups.procedures import RESTORING, RestoreOperator, before_release, restore_together
+from tests.restores.backups.procedures import RESTORING, RestoreOperator, restore_together
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -180,11 +180,11 @@ def check_mails(operators, *kinds):
     ("condition", "needs_deleted_jobs", "kind"),
     [
         ("Is intact", True, "native"),
-        before_release("Is intact", True, "export"),
-        before_release("Is intact", False, "native"),
-        before_release("Is intact", False, "export"),
-        before_release(EMPTIED_WITH_TABLES, False, "native"),
-        before_release(EMPTIED_WITH_TABLES, False, "export"),
+        ("Is intact", True, "export"),
+        ("Is intact", False, "native"),
+        ("Is intact", False, "export"),
+        (EMPTIED_WITH_TABLES, False, "native"),
+        (EMPTIED_WITH_TABLES, False, "export"),
     ],
 )
 def test_restored_tables_with_runs_in_flight(database, stack, condition, needs_deleted_jobs, kind):
@@ -206,7 +206,6 @@ def test_restored_tables_with_runs_in_flight(database, stack, condition, needs_d
     check_mails(operators, "old", "new", "running", "invoice")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("needs_deleted_jobs", [True, False])
 def test_work_of_the_downtime_is_done_once(database, stack, needs_deleted_jobs):
     operators, stores = [], {}
@@ -241,7 +240,6 @@ def test_work_of_the_downtime_is_done_once(database, stack, needs_deleted_jobs):
         assert sorted(operator.site.reports) == sorted(expected)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("kind", ["native", "export"])
 @pytest.mark.parametrize("condition", ["Is unreadable", "Lacks some jobs", "Was emptied"])
 def test_lost_jobs_return_to_their_own_namespace(database, stack, condition, kind):
@@ -261,7 +259,6 @@ def test_lost_jobs_return_to_their_own_namespace(database, stack, condition, kin
     check_mails(operators, "old", "invoice", *([] if condition == "Is unreadable" else ["new"]))
 
 
-@pytest.mark.release
 def test_new_row_gets_an_unused_id_after_the_saved_rows_are_inserted(stack):
     database = PostgresDatabase(stack)
 

@@ -80,7 +80,6 @@ def test_rollback_repeats_no_run(site, database, new_url):
     assert site.work(database.url) == []
 
 
-@pytest.mark.release
 def test_run_continues_once_after_a_switch_back(site, database, new_url):
     returned_url = f"{database.url}?namespace=returned"
 
@@ -227,7 +226,7 @@ def test_changes_during_a_rollback_take_effect_once(database, new_url, stack, di
     assert site.application(final_url).view("postponed").state == "waiting"
 
 
-@pytest.mark.parametrize("direction", ["forward", pytest.param("back", marks=pytest.mark.release)])
+@pytest.mark.parametrize("direction", ["forward", "back"])
 def test_runs_that_the_rollback_handed_over_respect_later_changes(database, new_url, stack, direction):
     site, old_url = Reminders(stack), database.url
     slot = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=1)
@@ -255,7 +254,7 @@ def test_runs_that_the_rollback_handed_over_respect_later_changes(database, new_
     assert site.sent == ["moved", "untouched"]
 
 
-@pytest.mark.parametrize("direction", ["forward", pytest.param("back", marks=pytest.mark.release)])
+@pytest.mark.parametrize("direction", ["forward", "back"])
 def test_each_slot_of_a_rollback_runs_once(database, new_url, stack, direction):
     site, old_url = Reminders(stack), database.url
     new, old = site.application(new_url), site.application(old_url)

@@ -144,8 +144,8 @@ def edit(folder, pattern, replacement):
 
 ONE_SEED_OF_EACH_HARNESS = [
     pytest.param("--search takeovers --seed 6", marks=pytest.mark.slow),
-    pytest.param("--search seeded_core --seed 3", marks=pytest.mark.release),
-    pytest.param("--search workdays --seed 4001", marks=pytest.mark.release),
+    pytest.param("--search seeded_core --seed 3", marks=pytest.mark.slow),
+    pytest.param("--search workdays --seed 4001", marks=pytest.mark.slow),
 ]
 
 
@@ -166,7 +166,7 @@ def test_rename_is_no_difference_but_a_planted_change_is(checkout, seed):
     assert new_ms == old_ms + 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
@@ -190,7 +190,7 @@ def test_default_seeds_reach_a_rare_decision(checkout, search, pattern, replacem
     assert (exit_code, f"of {search} differs" in output) == (1, True), output
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.timeout(600)
 def test_trees_that_cannot_be_compared_are_reported(checkout):

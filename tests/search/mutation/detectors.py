@@ -27,9 +27,8 @@ from tests.support.stores.store_registry import STORES
 MAX_SEEDS = 400
 MAX_DAYS = 40
 QUICK_WALKS = 400
-RELEASE = (pytest.mark.release, pytest.mark.timeout(600))
-RELEASE_SYSTEM = (*RELEASE, pytest.mark.system)
-SLOW_SYSTEM = (pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.system)
+SLOW = (pytest.mark.slow, pytest.mark.timeout(600))
+SLOW_SYSTEM = (*SLOW, pytest.mark.system)
 
 
 @contextlib.contextmanager
@@ -55,7 +54,7 @@ class Walks:
 
     @property
     def marks(self):
-        return RELEASE if self.walks > QUICK_WALKS else ()
+        return SLOW if self.walks > QUICK_WALKS else ()
 
     def detects(self, bug, request):
         for seed in range(self.walks):
@@ -73,7 +72,7 @@ class SeededCore:
     invariant: str
     requires: Callable = lambda plan: True
     seeds: Sequence[int] = range(MAX_SEEDS)
-    marks = RELEASE
+    marks = SLOW
 
     def fails(self, plan):
         return self.invariant in runner.violated_invariants(plan)
@@ -92,7 +91,7 @@ class SeededCoreOnStore:
 
     invariant: str
     store: str
-    marks = RELEASE_SYSTEM
+    marks = SLOW_SYSTEM
 
     def detects(self, bug, request):
         with installed(bug), STORES[self.store].factory(request.getfixturevalue("tmp_path")) as store:
@@ -106,7 +105,7 @@ class Stress:
     invariant: str
     workload: str
     store: str = "memory"
-    marks = RELEASE_SYSTEM
+    marks = SLOW_SYSTEM
 
     def detects(self, bug, request):
         with empty_stores(self.store, request.getfixturevalue("tmp_path")) as new_store, installed(bug):
@@ -128,7 +127,7 @@ class Workday:
 
     invariant: str
     first: int = 0
-    marks = RELEASE_SYSTEM
+    marks = SLOW_SYSTEM
 
     def fails(self, seed):
         return self.invariant in _ids(run_day(seed)[1])
@@ -148,7 +147,7 @@ class Scenario:
 
     invariant: str
     run: Callable
-    marks: tuple = RELEASE_SYSTEM
+    marks: tuple = SLOW_SYSTEM
 
     def detects(self, bug, request):
         new_folder = request.getfixturevalue("tmp_path_factory").mktemp
@@ -164,7 +163,7 @@ class FailingTest:
     path: str
     store: str = "memory"
     invariant = None
-    marks = RELEASE_SYSTEM
+    marks = SLOW_SYSTEM
 
     def detects(self, bug, request):
         with STORES[self.store].factory(request.getfixturevalue("tmp_path")) as correct:

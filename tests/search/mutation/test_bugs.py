@@ -33,7 +33,7 @@ def test_each_invariant_has_a_bug_that_must_be_reported_under_it():
     assert {detector.invariant for detector in detectors} - {None} == set(INVARIANTS)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", ["clock_steps_are_not_noticed", "pause_is_ignored"])
 def test_failing_plan_is_shrunk_to_a_minimal_one(name):

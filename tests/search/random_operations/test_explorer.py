@@ -12,9 +12,7 @@ MORE_SEEDS = range(400, 1_500)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seeds", [QUICK_SEEDS, pytest.param(MORE_SEEDS, marks=pytest.mark.release)], ids=["quick", "more"]
-)
+@pytest.mark.parametrize("seeds", [QUICK_SEEDS, MORE_SEEDS], ids=["quick", "more"])
 def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
     """Replay a failure with `python -m tests.search random_operations --seed SEED`."""
     broken = {}
@@ -25,7 +23,7 @@ def test_walks_satisfy_all_invariants(seeds: range, effort: int) -> None:
     assert not broken, f"{len(broken)} walks failed, including: {dict(list(broken.items())[:5])}"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_walks_reach_every_outcome() -> None:
     reached: Counter[str] = Counter()
     for seed in range(1_000):

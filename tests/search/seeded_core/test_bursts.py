@@ -33,7 +33,7 @@ def test_guarantees_hold_in_bursts(dropped, effort):
 
 
 @pytest.mark.system
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("backend", ["sqlite", "redis", "postgres"])
 def test_guarantees_hold_in_bursts_on_a_real_store(backend, dropped, effort, tmp_path):

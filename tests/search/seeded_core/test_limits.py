@@ -12,7 +12,7 @@ from tests.search.seeded_core.limits import run_history, violations
     [
         range(3),
         pytest.param(range(3, 18), marks=pytest.mark.slow),
-        pytest.param(range(18, 63), marks=pytest.mark.release),
+        pytest.param(range(18, 63), marks=pytest.mark.slow),
     ],
     ids=str,
 )

@@ -41,7 +41,7 @@ def test_guarantees_hold_with_the_overlap(effort):
     assert set(overlaps) == {"sent", "withheld"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_checker_notices_a_batch_that_is_sent_despite_an_outage(monkeypatch):
     monkeypatch.setattr(Coordinator, "release_following", lambda *_: None)
     found, _ = run_seeds(range(8))

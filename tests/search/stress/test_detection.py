@@ -6,7 +6,7 @@ from tests.search.stress.checks import check_report, run_scenario
 from tests.search.stress.scenarios import make_scenario
 from tests.support.releases import SECOND_RELEASE, extract_release
 
-pytestmark = [pytest.mark.system, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize(

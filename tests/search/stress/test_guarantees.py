@@ -21,17 +21,17 @@ def assert_guarantees(workload, seeds, backend, new_store):
     ("backend", "workload"),
     [
         *(
-            pytest.param("memory", name, marks=() if name in ("busy", "restarts") else pytest.mark.release)
+            pytest.param("memory", name, marks=() if name in ("busy", "restarts") else pytest.mark.slow)
             for name in WORKLOADS
         ),
-        pytest.param("redis", "restarts", marks=pytest.mark.release),
+        ("redis", "restarts"),
     ],
 )
 def test_guarantees_hold(workload, backend, new_store, effort):
     assert_guarantees(workload, range(effort), backend, new_store)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize(
     ("backend", "seeds"), [("memory", 6), ("sqlite", 1), ("redis", 1), ("redis-cluster", 1), ("postgres", 1)]
@@ -40,6 +40,6 @@ def test_guarantees_hold_with_more_seeds_and_stores(workload, seeds, backend, ne
     assert_guarantees(workload, range(1_000, 1_000 + seeds * effort), backend, new_store)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_same_seed_gives_the_same_report():
     assert run_scenario("heartbeat-failures", 1) == run_scenario("heartbeat-failures", 1)

@@ -5,7 +5,6 @@ import re
 import pytest
 
 from tests.search.workdays.runner import assert_days_pass, plan_of, run_day
-from tests.support.plugins.tiers import release_except
 from tests.support.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, extract_release
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
@@ -15,11 +14,11 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 @pytest.mark.parametrize(
     ("backend", "seed"),
     [
-        pytest.param("memory", 0, marks=pytest.mark.release),
+        ("memory", 0),
         ("sqlite", 2_022),
-        pytest.param("sqlite", 3_015, marks=pytest.mark.release),
+        ("sqlite", 3_015),
         ("redis", 10),
-        pytest.param("postgres", 7, marks=pytest.mark.release),
+        ("postgres", 7),
     ],
 )
 def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
@@ -27,42 +26,42 @@ def test_due_work_runs_or_is_accounted_for(backend, seed, new_store):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", release_except([4_000, 4_001, 4_002, 4_003, 4_008], 4_001))
+@pytest.mark.parametrize("seed", [4_000, 4_001, 4_002, 4_003, 4_008])
 def test_work_survives_crashes_changes_and_hung_reruns(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", release_except([5_002, 5_004, 5_005], 5_002))
+@pytest.mark.parametrize("seed", [5_002, 5_004, 5_005])
 def test_queued_slots_are_listed_and_stalled_calls_are_not_repeated(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [501, 504, 1_502, 2_500, 2_501, 5_503])
 def test_due_work_runs_or_is_accounted_for_despite_rejections(seed):
     assert any(action.kind == "rejection" for action in plan_of(seed).actions)
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cancelled_one_off_keeps_the_lost_slots_of_its_job_out_of_repairs():
     assert_days_pass("memory", [1_012], new_store=list)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [4_057, 4_083])
 def test_takeover_serves_the_rerun_of_a_dead_run(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_digest_depends_on_the_actions_but_not_on_the_process():
     first, second = (run_day(2_022)[0].digest for _ in range(2))
     assert first == second != run_day(2_022, action_indexes=range(3))[0].digest
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [
@@ -102,7 +101,7 @@ def test_due_work_runs_or_is_accounted_for_on_more_days(backend, first, count, n
     assert_days_pass(backend, range(first, first + count * effort), new_store)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [
@@ -119,7 +118,7 @@ def test_defect_of_release_0_4_is_detected(seed, pattern, tmp_path):
     assert any(re.match(pattern, str(violation)) for violation in violations), violations
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [
@@ -137,7 +136,7 @@ def test_defect_of_release_0_7_is_detected(seed, pattern, tmp_path):
     assert any(re.match(pattern, str(violation)) for violation in violations), violations
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [
@@ -159,7 +158,7 @@ def test_defect_of_release_0_8_is_detected(seed, pattern, tmp_path):
     assert any(re.match(pattern, str(violation)) for violation in violations), violations
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [

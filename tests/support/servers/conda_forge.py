@@ -37,7 +37,7 @@ def install(requirement: str, prefix: Path, platform_name: str | None = None) ->
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Install Redis and PostgreSQL from conda-forge for the tests.")
-    parser.add_argument("--all", action="store_true", help="also install the other servers that --release tests")
+    parser.add_argument("--all", action="store_true", help="also install the other servers that --slow tests")
     parser.add_argument(
         "--into",
         nargs=2,

@@ -74,10 +74,10 @@ def need_program() -> Program:
     return programs()[0]
 
 
-LABELS = ["redis", pytest.param("valkey", marks=pytest.mark.release)]
-"""Parameters that run a test on Redis and, with --release, on Valkey."""
-ALL_LABELS = ["redis-newest", *(pytest.param(label, marks=pytest.mark.release) for label in ("redis-oldest", "valkey"))]
-"""Parameters that run a test on the newest Redis and, with --release, on the oldest Redis and Valkey."""
+LABELS = ["redis", pytest.param("valkey", marks=pytest.mark.slow)]
+"""Parameters that run a test on Redis and, with --slow, on Valkey."""
+ALL_LABELS = ["redis-newest", *(pytest.param(label, marks=pytest.mark.slow) for label in ("redis-oldest", "valkey"))]
+"""Parameters that run a test on the newest Redis and, with --slow, on the oldest Redis and Valkey."""
 
 
 def program(label: str) -> Program:

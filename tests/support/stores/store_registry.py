@@ -205,7 +205,7 @@ def store_cases(*quick: str, others: pytest.MarkDecorator | None = None, variant
             if name not in DEFAULT_STORES:
                 if not variants:
                     continue
-                marks.append(pytest.mark.release)
+                marks.append(pytest.mark.slow)
             if others and name not in quick:
                 marks.append(others)
         cases.append(pytest.param(name, marks=marks))
@@ -218,7 +218,7 @@ def each_store(*quick: str, others: pytest.MarkDecorator | None = None, variants
     Args:
         quick: The stores that stay in the test's own tier.
         others: The marker for the remaining stores.
-        variants: Whether to test Valkey, Redis Cluster and other server versions before a release.
+        variants: Whether to test Valkey, Redis Cluster and other server versions too, as `slow` cases.
     """
     return pytest.mark.parametrize("store_name", store_cases(*quick, others=others, variants=variants))
 

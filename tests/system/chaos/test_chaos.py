@@ -61,7 +61,7 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("operation", lost_responses.OPERATIONS)
-@pytest.mark.release
+@pytest.mark.slow
 def test_lost_response_neither_loses_nor_repeats_a_run(server: tuple[str, str, Any], operation: str) -> None:
     store, url, process = server
     url = f"{url.partition('?')[0]}?namespace={uuid.uuid4().hex}"  # A retry must not find this try's run.

@@ -226,14 +226,13 @@ def test_result_that_cannot_be_pickled_raises(ctx):
         ctx.call(memoryview, b"")
 
 
-@pytest.mark.parametrize("ctx", [pytest.param("child", marks=pytest.mark.release), "test"], indirect=True)
+@pytest.mark.parametrize("ctx", ["child", "test"], indirect=True)
 def test_sys_exit_returns_to_the_handler_only_with_status_0(ctx):
     assert ctx.call(sys.exit, 0) is None
     with pytest.raises(SystemExit, match="2"):
         ctx.call(sys.exit, 2)
 
 
-@pytest.mark.release
 def test_sys_exit_before_the_function_is_called_is_an_error(ctx, application):
     Path("called_application.py").write_text("raise SystemExit(0)")
     with pytest.raises(ConfigurationError, match=r"a module called sys.exit\(0\)"):
@@ -253,7 +252,6 @@ def test_hung_function_is_ended_by_max_runtime(start_job):
     assert "max_runtime" in run.error
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("module", "ending"), [("__main__", "returns"), ("script", "raises")])
 def test_child_finishes_its_work_as_a_normal_interpreter_does(start_python, module, ending):
     Path("script.py").write_text(UNFINISHED_WORK)

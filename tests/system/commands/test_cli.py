@@ -33,7 +33,6 @@ def work(ctx):
 """
 
 
-@pytest.mark.release
 def test_crontab_runs_once_on_two_machines(start_python, tmp_path):
     home = tmp_path / "home"
     home.mkdir()
@@ -81,7 +80,6 @@ def wait_for_registration():
         until(lambda: any(instance.jobs for instance in store.instances()), "an instance has registered its job")
 
 
-@pytest.mark.release
 def test_same_line_with_other_variables_is_reported(start_crontab):
     start_crontab("shop")
     wait_for_registration()
@@ -90,7 +88,6 @@ def test_same_line_with_other_variables_is_reported(start_crontab):
     assert "its own namespace" in warning
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("variables", "cause"), [({"LOGNAME": "bob"}, "user 'alice'"), ({"HOME": "/"}, "another HOME")]
 )
@@ -104,7 +101,6 @@ def test_same_line_of_another_owner_is_refused(start_crontab, variables, cause):
     assert "?namespace=" in error
 
 
-@pytest.mark.release
 def test_one_of_two_owners_that_start_together_is_refused(start_crontab):
     instances = [start_crontab(), start_crontab(LOGNAME="bob")]
     until(lambda: any(instance.poll() for instance in instances), "one has exited", 40)
@@ -115,8 +111,8 @@ def test_one_of_two_owners_that_start_together_is_refused(start_crontab):
     ("target", "last_line"),
     [
         ("app:jobs", "jobs.start()"),
-        pytest.param("./app.py:create()", "create = lambda: jobs", marks=pytest.mark.release),
-        pytest.param("app:jobs", "jobs.run_forever()", marks=pytest.mark.release),
+        ("./app.py:create()", "create = lambda: jobs"),
+        ("app:jobs", "jobs.run_forever()"),
     ],
 )
 def test_worker_runs_until_sigterm_and_hands_over(start_python, target, last_line):
@@ -152,8 +148,8 @@ scheduler.run_forever()
     "arguments",
     [
         "-m leaselib worker app",
-        pytest.param("-m leaselib worker outer", marks=pytest.mark.release),
-        pytest.param("outer.py", marks=pytest.mark.release),
+        "-m leaselib worker outer",
+        "outer.py",
     ],
 )
 def test_handlers_can_use_a_module_that_runs_forever_while_it_is_imported(start_python, arguments):
@@ -164,7 +160,6 @@ def test_handlers_can_use_a_module_that_runs_forever_while_it_is_imported(start_
         assert ended_run(store).result == 42
 
 
-@pytest.mark.release
 @pytest.mark.skipif(sys.platform != "linux", reason="This needs Linux.")
 def test_crontab_as_pid_1_collects_daemons(start_python, tmp_path):
     container = ["unshare", "--pid", "--fork", "--kill-child"]
@@ -192,7 +187,6 @@ def test_crontab_as_pid_1_collects_daemons(start_python, tmp_path):
         assert ended_run(store, "watch").status == "success"  # A zombie would still accept signals.
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("hard_limit", [76, 1024])
 def test_crontab_with_more_commands_than_open_files_runs_them_all(start_python, hard_limit):
     jobs = [f"job{number}" for number in range(40)]

@@ -24,7 +24,7 @@ from tests.support.servers.proxy import Proxy
 from tests.support.waiting import until
 from tests.system.commands.helpers import POSIX_ONLY, read
 
-pytestmark = [pytest.mark.system, pytest.mark.release, POSIX_ONLY]
+pytestmark = [pytest.mark.system, pytest.mark.slow, POSIX_ONLY]
 
 JOBS = 10
 FAULTS_PER_JOB = 10

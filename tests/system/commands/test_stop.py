@@ -131,7 +131,6 @@ def test_lost_store_still_ends_it(start_job):
     assert outcome() in ("running", "handed-over")
 
 
-@pytest.mark.release
 def test_command_gets_most_of_the_timeout_and_then_time_to_clean_up(start_job):
     scheduler = start_job(shell(f"trap 'sleep 0.2; echo cleaned > log; exit' TERM; {FAMILY}"))
     pids = started_pids()
@@ -158,11 +157,11 @@ def start_crontab(start_python, tmp_path):
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param("SIGTERM", marks=pytest.mark.release),
-        pytest.param("SIGINT", marks=pytest.mark.release),
+        "SIGTERM",
+        "SIGINT",
         "SIGHUP",
-        pytest.param("SIGQUIT", marks=pytest.mark.release),
-        pytest.param("SIGUSR2", marks=pytest.mark.release),
+        "SIGQUIT",
+        "SIGUSR2",
     ],
 )
 def test_crontab_command_finishes_after_a_stop_signal(start_crontab, name):
@@ -176,14 +175,12 @@ def test_crontab_command_finishes_after_a_stop_signal(start_crontab, name):
     "ending",
     [
         "stop timeout",
-        pytest.param("signal to every process", marks=pytest.mark.release),
-        pytest.param("killed guard", marks=pytest.mark.release),
-        pytest.param("earlier failure", marks=pytest.mark.release),
+        "signal to every process",
+        "killed guard",
+        "earlier failure",
     ],
 )
-@pytest.mark.parametrize(
-    ("max_attempts", "expected"), [(1, "failed"), pytest.param(2, "handed-over", marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize(("max_attempts", "expected"), [(1, "failed"), (2, "handed-over")])
 def test_crontab_job_with_one_attempt_is_never_handed_over(start_crontab, max_attempts, expected, ending):
     instance = start_crontab(WAIT, f"jitter=0 max_attempts={max_attempts}", "--stop-timeout=2")
     guard, command = started_pids()
@@ -199,7 +196,6 @@ def test_crontab_job_with_one_attempt_is_never_handed_over(start_crontab, max_at
         assert "max_attempts=1 forbids starting it again" in instance.stderr.read()
 
 
-@pytest.mark.release
 def test_function_that_exits_with_status_0_on_sigterm_is_handed_over(start_job):
     source = (
         "import os, signal, sys, time; signal.signal(signal.SIGTERM, lambda *_: sys.exit(0)); "

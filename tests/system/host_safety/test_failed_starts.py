@@ -9,7 +9,7 @@ import pytest
 from tests.support.waiting import until
 from tests.system.host_safety.site import Site
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 GUNICORN = "{python} -m gunicorn --bind 127.0.0.1:{PORT} -c hooks.py"
 UWSGI = "pyuwsgi --master --enable-threads --die-on-term --http-socket 127.0.0.1:{PORT} --module web:app"

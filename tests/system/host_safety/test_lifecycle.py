@@ -176,19 +176,9 @@ def check_end(folder, host, style, event, in_request, **site_options):
                 until(lambda: request(site), "the next process to serve", PATIENCE_S)
 
 
-CELLS_ON_EACH_COMMIT = [
-    ("gunicorn sync", IN_HOOK, "garbage collection"),
-    ("gunicorn sync", IN_HOOK, "slow import"),
-    ("gunicorn threads", "plain", "recycling", False),
-    ("gunicorn uvicorn --preload", "plain", "stop", False),
-    ("uwsgi", "plain", "stop", True),
-]
-
-
 def cell(*values):
     words = [{True: "busy", False: "idle"}.get(value, value) for value in values]
-    marks = [] if values in CELLS_ON_EACH_COMMIT else [pytest.mark.release]
-    return pytest.param(*values, id="-".join(words).replace(" ", "_"), marks=marks)
+    return pytest.param(*values, id="-".join(words).replace(" ", "_"))
 
 
 START_CELLS = [
@@ -218,7 +208,7 @@ def test_running_job_finishes_once(tmp_path, name, style, event, in_request):
     check_end(tmp_path, HOSTS[name], style, event, in_request)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_pyinstaller(tmp_path):
     with installed(tmp_path, PYINSTALLER, "plain") as (site, _):
@@ -235,7 +225,7 @@ def release_0_7(tmp_path):
     return extract_release(RELEASE_0_7, tmp_path)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_release_0_7_starts_no_jobs(tmp_path, release_0_7, obstacle):
     with pytest.raises(AssertionError, match="waiting for a job to run"):
@@ -243,7 +233,7 @@ def test_release_0_7_starts_no_jobs(tmp_path, release_0_7, obstacle):
     assert "Booting worker" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "event", "in_request"),
     [cell("gunicorn uvicorn --preload", STOP, False), cell("gunicorn sync", RECYCLING, True)],
@@ -253,7 +243,7 @@ def test_release_0_7_cuts_off_the_job(tmp_path, release_0_7, name, event, in_req
         check_end(tmp_path, HOSTS[name], "plain", event, in_request, checkout=release_0_7)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_check_notices_a_process_that_exits_at_once_on_ctrl_c(tmp_path):
     (tmp_path / "abrupt.py").write_text(
         "import os, signal\nfrom web import app\nsignal.signal(signal.SIGINT, lambda *_: os._exit(1))"

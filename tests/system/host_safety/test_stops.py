@@ -10,7 +10,7 @@ from tests.support.processes import signal_group
 from tests.system.host_safety.lifecycle_hosts import FILES, UWSGI
 from tests.system.host_safety.watched_site import PATIENCE_S, WatchedSite, stop_during_run
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 EVENT_STREAM = """
 import asyncio, probe

@@ -13,7 +13,6 @@ from tests.system.host_safety.uwsgi_site import uwsgi_site
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
-RELEASE = pytest.mark.release
 START_WITH_A_RUNNING_JOB = """
 has_begun = threading.Event()
 
@@ -56,11 +55,11 @@ def is_asleep(pid):
     ("master", "parts", "workers"),
     [
         pytest.param(False, [OWN_HOOK, CREATE], 1, id="own hook without master"),
-        pytest.param(False, [OWN_HOOK, CREATE], 2, id="own hook without master, two workers", marks=RELEASE),
-        pytest.param(True, [OWN_HOOK, CREATE], 2, id="own hook", marks=RELEASE),
-        pytest.param(True, [DECORATED_HOOK, CREATE], 1, id="decorated before", marks=RELEASE),
-        pytest.param(True, [CREATE, DECORATED_HOOK], 2, id="decorated after", marks=RELEASE),
-        pytest.param(True, [CREATE, "scheduler.start()", DECORATED_HOOK], 1, id="also at import", marks=RELEASE),
+        pytest.param(False, [OWN_HOOK, CREATE], 2, id="own hook without master, two workers"),
+        pytest.param(True, [OWN_HOOK, CREATE], 2, id="own hook"),
+        pytest.param(True, [DECORATED_HOOK, CREATE], 1, id="decorated before"),
+        pytest.param(True, [CREATE, DECORATED_HOOK], 2, id="decorated after"),
+        pytest.param(True, [CREATE, "scheduler.start()", DECORATED_HOOK], 1, id="also at import"),
     ],
 )
 def test_start_in_a_post_fork_hook_gives_one_scheduler_whose_job_finishes_in_a_stop(tmp_path, master, parts, workers):
@@ -80,9 +79,7 @@ def test_start_in_a_post_fork_hook_gives_one_scheduler_whose_job_finishes_in_a_s
     assert "Traceback" not in site.log()
 
 
-@pytest.mark.parametrize(
-    ("workers", "options"), [(1, ""), (3, ""), pytest.param(2, "--lazy-apps", marks=RELEASE)], ids=str
-)
+@pytest.mark.parametrize(("workers", "options"), [(1, ""), (3, ""), (2, "--lazy-apps")], ids=str)
 def test_start_at_import_runs_jobs_in_each_worker_without_a_master(tmp_path, workers, options):
     site = uwsgi_site(tmp_path, "scheduler = start_ticking()", master=False)
     with site.hosted_by(f"{UWSGI} --processes {workers} {options}") as server:
@@ -95,8 +92,8 @@ def test_start_at_import_runs_jobs_in_each_worker_without_a_master(tmp_path, wor
     ("master", "hook", "store", "mails"),
     [
         pytest.param(True, DECORATED_HOOK, "os.environ['STORE']", 1, id="decorated"),
-        pytest.param(True, OWN_HOOK, "'memory://'", 2, id="a store for each worker", marks=RELEASE),
-        pytest.param(False, OWN_HOOK, "os.environ['STORE']", 1, id="without master", marks=RELEASE),
+        pytest.param(True, OWN_HOOK, "'memory://'", 2, id="a store for each worker"),
+        pytest.param(False, OWN_HOOK, "os.environ['STORE']", 1, id="without master"),
     ],
 )
 def test_run_now_at_import_is_carried_out_if_a_post_fork_hook_also_calls_start(tmp_path, master, hook, store, mails):

@@ -14,7 +14,7 @@ from tests.support.servers.resolver import fake_resolver
 from tests.support.stores.claims import due, win
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 STORES = ["redis", "postgres"]
 SINGLE_SERVERS = [*STORES, "redis-tls", "postgres-tls", "pgbouncer"]

@@ -10,7 +10,7 @@ from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.parametrize("kind", ["redis", "postgres"]),
 ]
 

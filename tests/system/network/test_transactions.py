@@ -12,7 +12,7 @@ from tests.support.servers.postgres_servers import pgbouncer
 from tests.support.stores.claims import due, win
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 DETECTION_S = 30
 SLACK_S = 10

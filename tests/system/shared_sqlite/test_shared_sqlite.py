@@ -9,7 +9,7 @@ from tests.system.shared_sqlite.runner import stress
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.skipif(sys.platform != "linux", reason="Only Linux has the locks that survive a copy."),
 ]
 

@@ -173,7 +173,7 @@ def test_error_for_huge_value_is_short():
         assert len(str(caught.value)) < 400
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_numpy_integer_becomes_an_int():
     """Stores serialize the value as JSON."""
     np = pytest.importorskip("numpy")

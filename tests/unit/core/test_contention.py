@@ -74,7 +74,7 @@ def test_instances_stop_competing_for_the_same_slots():
     assert len(second_batches) == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_preview_is_limited_and_travels_only_with_claims():
     jobs = [f"job{number}" for number in range(3 * MAX_PREVIEWED_CLAIMS)]
     world, _ = behind_another_instance(jobs)

@@ -19,9 +19,7 @@ WRITES = ("claim", "heartbeat", "finish", "release", "probe")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "every", [pytest.param(10, marks=pytest.mark.release), 600, pytest.param(86_400, marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize("every", [10, 600, 86_400])
 @pytest.mark.parametrize("refused", [(), WRITES], ids=["unreachable", "full"])
 def test_outage_emits_one_error_and_a_prompt_store_ok(every: int, refused):
     """A full store still serves reads, which must not end the outage."""

@@ -19,7 +19,7 @@ from tests.support.harness import (
     transient_error,
 )
 from tests.support.harness.core_scenarios import HEARTBEAT_MS, SLOT_MS
-from tests.support.plugins.tiers import release_except, slow_except
+from tests.support.plugins.tiers import slow_except
 
 
 def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:
@@ -303,12 +303,12 @@ def test_slot_after_an_outage_awaits_the_outcome_only_of_a_live_run_in_its_way(o
     assert [event.slot_ms for event in b.events("start")] == [SLOT_MS + 60_000]
 
 
-@pytest.mark.parametrize("seed", [*slow_except(range(4), 0), *release_except(range(4, 60))])
+@pytest.mark.parametrize("seed", slow_except(range(60), 0))
 def test_random_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_outage(random.Random(seed)) == []
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", release_except(range(60), 0))
+@pytest.mark.parametrize("seed", range(60))
 def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_shard_outage(random.Random(seed)) == []

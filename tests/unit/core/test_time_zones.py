@@ -7,7 +7,7 @@ from tests.support.harness import LocalTimes, Work, World, spec
 HOUR_MS = 3_600_000
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("overlap", ["skip", "allow"])
 def test_job_runs_once_per_local_time_and_the_mismatch_is_explained_once(overlap: str):
     world = World()

@@ -69,7 +69,7 @@ def test_keyword_arguments_can_differ_by_call() -> None:
         handler.with_kwargs({})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_new_schedules_run_with_their_arguments_in_the_scheduler_zone() -> None:
     scheduler = Scheduler("memory://", tz="Asia/Tokyo")
     runs: list[str] = []

@@ -13,7 +13,7 @@ from leaselib._jobs.config.options import JobOptionsDict, StoredOptionsDict
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib.testing import Simulation
 from leaselib.testing._instance import NoJitter
-from tests.support.plugins.tiers import release_except
+from tests.support.plugins.tiers import slow_except
 from tests.support.waiting import until
 
 SLOT = datetime(2090, 1, 1, tzinfo=UTC)
@@ -268,7 +268,7 @@ def ping(trial, monkeypatch):
 
 
 @pytest.mark.parametrize("option", JobOptionsDict.__annotations__)
-@pytest.mark.parametrize("entry_point", release_except(ENTRY_POINTS, "add"))
+@pytest.mark.parametrize("entry_point", slow_except(ENTRY_POINTS, "add"))
 def test_option_has_its_effect_or_is_refused(monkeypatch, entry_point, option):
     """A new option needs a function of its name in this module that returns whether its effect occurred."""
 

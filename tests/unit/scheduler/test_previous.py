@@ -20,10 +20,10 @@ def hourly(handler, **options):
 @pytest.mark.parametrize(
     "history_size",
     [
-        pytest.param(0, marks=pytest.mark.release),
+        0,
         1,
-        pytest.param(3, marks=pytest.mark.release),
-        pytest.param(100, marks=pytest.mark.release),
+        3,
+        100,
     ],
 )
 def test_last_success_survives_trimming_even_if_no_run_has_asked_for_it(history_size):

@@ -24,7 +24,7 @@ def starts(simulation: Simulation) -> list[str | None]:
     return [event.reason for event in simulation.events if event.name == "start"]
 
 
-@pytest.mark.parametrize("overlap", ["skip", pytest.param("allow", marks=pytest.mark.release)])
+@pytest.mark.parametrize("overlap", ["skip", pytest.param("allow", marks=pytest.mark.slow)])
 @pytest.mark.parametrize(("delay_s", "runs"), [(0, 1), (0.001, 1), (60, 1), (61, 2)])
 def test_instances_that_start_within_a_minute_share_one_run(delay_s: float, runs: int, overlap: str) -> None:
     with Simulation(daily(overlap=overlap), at=NOON) as simulation:

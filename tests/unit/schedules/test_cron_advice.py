@@ -53,7 +53,7 @@ def test_replacement_of_a_long_step_keeps_the_effects_of_the_star(expression):
     assert_due_as_in_cron(accepted(expression), expression, days=2)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(100))
 def test_replacement_of_any_long_step_keeps_the_schedule(seed):
     rng = random.Random(seed)

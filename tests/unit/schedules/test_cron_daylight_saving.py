@@ -497,11 +497,11 @@ ODD_CHANGES = [
 @pytest.mark.parametrize(
     "expression",
     [
-        pytest.param("0 * * * *", marks=pytest.mark.release),
-        pytest.param("*/15 * * * *", marks=pytest.mark.release),
-        pytest.param("0 0-23 * * *", marks=pytest.mark.release),
+        "0 * * * *",
+        "*/15 * * * *",
+        "0 0-23 * * *",
         "30 0,1,2,3 * * *",
-        pytest.param("@daily", marks=pytest.mark.release),
+        "@daily",
     ],
 )
 def test_next_and_latest_agree_around_unusual_changes(expression: str, zone: str, change: str) -> None:

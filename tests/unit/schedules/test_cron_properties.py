@@ -132,7 +132,7 @@ def test_next_and_latest_are_inverses(expression: str, zone: str, instant: datet
     assert schedule.latest(slot - timedelta(microseconds=1)) == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @checks
 @given(st.one_of(DAILY_FIVE, FIVE_FIELDS), st.sampled_from(CHANGES), st.integers(-30 * 3600, 20 * 3600))
 def test_slots_around_a_clock_change_match_the_oracle(
@@ -143,7 +143,7 @@ def test_slots_around_a_clock_change_match_the_oracle(
     check_window(expression, change[0], start, oracle_start, near(change, 30 * 3600))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @settings(checks, max_examples=12)
 @given(DAILY_SIX, st.sampled_from(CHANGES), st.integers(-2 * 3600, 3600))
 def test_slots_with_seconds_match_the_oracle(expression: str, change: tuple[str, int, int, int], offset_s: int) -> None:
@@ -159,7 +159,7 @@ def offset(at: datetime, zone: ZoneInfo) -> timedelta | None:
     return at.astimezone(zone).utcoffset()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @checks
 @given(FIVE_FIELDS, st.sampled_from(ZONES), INSTANTS)
 def test_slots_at_random_times_match_the_oracle(expression: str, zone: str, instant: datetime) -> None:

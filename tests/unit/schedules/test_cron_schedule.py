@@ -196,11 +196,11 @@ def test_rare_dates_are_found_in_both_directions(
     ("expression", "zone"),
     [
         ("0 0 29 2 */7", "UTC"),
-        pytest.param("0 0 29 2 */7", "America/New_York", marks=pytest.mark.release),
-        pytest.param("*/15 * 29 2 */7", "America/New_York", marks=pytest.mark.release),
-        pytest.param("*/15 2 29 2 */7", "Asia/Beirut", marks=pytest.mark.release),
-        pytest.param("* * * * * *", "Europe/Paris", marks=pytest.mark.release),
-        pytest.param("0 0 L 2 5#5", "Antarctica/Troll", marks=pytest.mark.release),
+        ("0 0 29 2 */7", "America/New_York"),
+        ("*/15 * 29 2 */7", "America/New_York"),
+        ("*/15 2 29 2 */7", "Asia/Beirut"),
+        ("* * * * * *", "Europe/Paris"),
+        ("0 0 L 2 5#5", "Antarctica/Troll"),
     ],
 )
 def test_search_is_bounded_from_any_start_time(expression: str, zone: str) -> None:

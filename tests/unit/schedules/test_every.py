@@ -94,7 +94,7 @@ def test_error_repeats_invalid_keywords(keywords: dict[str, float], written: str
     assert str(raised.value).startswith(f"every({written}")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:The 'generic' unit")  # numpy 2.5 warns of timedelta64(300)
 def test_numpy_numbers_are_accepted_and_its_durations_are_refused() -> None:
     """NumPy treats timedelta64 as an integer whatever its unit, so it needs special handling."""

@@ -99,7 +99,7 @@ CALENDAR_FIELDS = st.fixed_dictionaries(
 )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None, derandomize=True)
 @given(EXPRESSIONS | CALENDAR_FIELDS, st.lists(st.integers(0, 86_399), min_size=20, max_size=20))
 def test_explanation_describes_exactly_the_slots(arguments: dict[str, Any], probes: list[int]) -> None:

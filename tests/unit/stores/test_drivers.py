@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.hosts.web import Project
 
-pytestmark = [pytest.mark.system, pytest.mark.release]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 PROGRAM = """
 import leaselib, {package}

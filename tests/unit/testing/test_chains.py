@@ -75,7 +75,7 @@ def test_jobs_of_one_handler_or_of_the_test_are_no_chain():
     assert len(calls) == 2 * (LIMIT + 1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_limit_is_ten_thousand_jobs():
     scheduler, calls = chain("enqueue", 10_001)
     with pytest.raises(ConfigurationError, match="10,000"), Simulation(scheduler, eager=True):

@@ -8,7 +8,6 @@ import pytest
 
 from leaselib import At, Cron, Every, Scheduler, StoreError
 from leaselib.testing import Simulation, _cluster
-from tests.support.plugins.tiers import release_except
 
 JOBS = ("plain", "slow", "failing", "recurring")
 
@@ -74,7 +73,7 @@ def describe_event(event):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", release_except(range(40), 0))
+@pytest.mark.parametrize("seed", range(40))
 def test_skipping_idle_time_changes_no_result(seed, monkeypatch):
     with_skipping = observe(seed)
     monkeypatch.setattr(_cluster, "skip_idle_time", lambda *_: None)

@@ -84,7 +84,7 @@ def target(request, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("target", targets(others=pytest.mark.release), indirect=True)
+@pytest.mark.parametrize("target", targets(others=pytest.mark.slow), indirect=True)
 def test_jobs_continue_in_the_other_store(store, target):
     past_ms = (to_ms(min(store.now(), target.now())) // HOUR_MS - 1) * HOUR_MS
     fill(store, past_ms)

@@ -88,12 +88,12 @@ def wait_for_hand_over(project):
     ("command", "unbuffered"),
     [
         ("leaselib worker plain", ""),
-        pytest.param("leaselib worker plain", "1", marks=pytest.mark.release),
-        pytest.param("leaselib worker quiet", "", marks=pytest.mark.release),
-        pytest.param("leaselib worker script", "", marks=pytest.mark.release),
-        pytest.param("flask leaselib worker", "", marks=pytest.mark.release),
-        pytest.param("django leaselib worker --settings settings", "", marks=pytest.mark.release),
-        pytest.param("leaselib cron crontab --tz=UTC --stop-timeout=2", "", marks=pytest.mark.release),
+        ("leaselib worker plain", "1"),
+        ("leaselib worker quiet", ""),
+        ("leaselib worker script", ""),
+        ("flask leaselib worker", ""),
+        ("django leaselib worker --settings settings", ""),
+        ("leaselib cron crontab --tz=UTC --stop-timeout=2", ""),
     ],
 )
 def test_command_hands_its_run_over_and_exits(project, command, unbuffered):
@@ -111,7 +111,6 @@ def test_run_forever_hands_its_run_over(project):
         wait_for_hand_over(project)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("before", "in_hook", "redirection"),
     [

@@ -17,7 +17,7 @@ def named_store(primary, resolver, connect):
     return connect(f"redis://db.test:{primary.port}")
 
 
-@pytest.fixture(params=["standalone", "sentinel", pytest.param("cluster", marks=pytest.mark.release)])
+@pytest.fixture(params=["standalone", "sentinel", pytest.param("cluster", marks=pytest.mark.slow)])
 def named_url(request, primary):
     if request.param == "cluster":
         cluster = request.getfixturevalue("cluster")

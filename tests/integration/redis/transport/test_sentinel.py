@@ -42,7 +42,7 @@ def fail_over(primary, monitor, cause):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "cause",
-    ["planned", pytest.param("frozen", marks=pytest.mark.release), pytest.param("killed", marks=pytest.mark.release)],
+    ["planned", "frozen", "killed"],
 )
 def test_idle_connection_switches_to_the_new_primary(cause, connect):
     with RedisServer({"appendonly": "yes"}) as primary, replica_of(primary) as replica, sentinel(primary) as monitor:

@@ -4,7 +4,7 @@ import dataclasses
 import time
 
 from tests.search.mutation import process_scenarios
-from tests.search.mutation.detectors import SLOW_SYSTEM, FailingTest, Scenario, Stress
+from tests.search.mutation.detectors import FailingTest, Scenario, Stress
 from tests.search.mutation.table import bug, edit, wrapper
 from tests.support.cluster import SLACK_S
 
@@ -46,7 +46,7 @@ def processes_share_a_runner_name(original, launcher):
 
 @wrapper(
     "_jobs.config.stored:StoredHandler.prepare",
-    Scenario("S1", process_scenarios.outlast_the_interval_of_a_stored_job, marks=SLOW_SYSTEM),
+    Scenario("S1", process_scenarios.outlast_the_interval_of_a_stored_job),
 )
 def stored_job_ignores_its_handlers_overlap(original, handler, definition):
     prepared = original(handler, definition)

@@ -8,14 +8,12 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("backend", "seed"), [("sqlite", 6_000), pytest.param("redis", 6_001, marks=pytest.mark.release)]
-)
+@pytest.mark.parametrize(("backend", "seed"), [("sqlite", 6_000), ("redis", 6_001)])
 def test_reminders_go_out_once(backend, seed, new_store):
     assert_days_pass(backend, [seed], new_store)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [

@@ -16,7 +16,7 @@ def test_slow_store_only_delays_work(seed):
     assert_days_pass("memory", [seed], new_store=list)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("backend", "first", "count"),
     [("memory", 7_002, 13), ("memory", 7_107, 1), ("sqlite", 7_030, 1), ("redis", 7_021, 1), ("postgres", 7_022, 1)],
@@ -25,7 +25,7 @@ def test_slow_store_only_delays_work_on_more_days(backend, first, count, new_sto
     assert_days_pass(backend, range(first, first + count * effort), new_store)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "pattern"),
     [

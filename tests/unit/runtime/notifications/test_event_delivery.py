@@ -23,7 +23,6 @@ from leaselib._util.clock import from_ms
 from leaselib._util.logs import get_logger
 from leaselib.events import EVENT_NAMES
 from leaselib.stores import MemoryStore
-from tests.support.plugins.tiers import release_except
 
 
 def event(name="success", **fields):
@@ -332,7 +331,7 @@ LOGGING_SETUPS = {
 @pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("when", ["early", "late"])
-@pytest.mark.parametrize("setup", release_except(LOGGING_SETUPS, "none", "dictConfig"))
+@pytest.mark.parametrize("setup", LOGGING_SETUPS)
 def test_failure_is_visible_with_any_logging_configuration(setup, when):
     program = FAILING_PROGRAM.format(setup=LOGGING_SETUPS[setup], **{"early": "", "late": "", when: "configure()"})
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=50, check=True)

@@ -534,7 +534,7 @@ def test_instance_reports_a_store_error_even_if_it_is_not_logged(inbox, monkeypa
     assert "The server said no." in inbox.texts[0]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("stop_timeout", "send_s", "is_sent"), [(30, 3, True), (0, 30, False)])
 def test_stop_waits_for_a_slow_alert_or_warns(scheduler, inbox, caplog, stop_timeout, send_s, is_sent):
     has_ended, sent = threading.Event(), []

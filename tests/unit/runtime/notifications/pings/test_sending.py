@@ -368,7 +368,7 @@ sentry_sdk.capture_message("later")
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.system
 def test_url_reaches_neither_traces_nor_breadcrumbs(monitor):
     command = [sys.executable, "-c", TRACED_PROGRAM, monitor.url]
@@ -484,10 +484,10 @@ def test_pings_stay_queued_until_a_thread_can_be_started(scheduler, monitor, mon
 @pytest.mark.parametrize(
     ("path", "recurs", "sources"),
     [
-        pytest.param("shared", False, ["handler 'remind'"], marks=pytest.mark.release),
+        pytest.param("shared", False, ["handler 'remind'"], marks=pytest.mark.slow),
         ("{slug}", False, ["handler 'remind'"]),
-        pytest.param("shared", True, ["handler 'remind'"], marks=pytest.mark.release),
-        pytest.param("{slug}", True, ["job 'a'", "job 'b'"], marks=pytest.mark.release),
+        pytest.param("shared", True, ["handler 'remind'"], marks=pytest.mark.slow),
+        pytest.param("{slug}", True, ["job 'a'", "job 'b'"], marks=pytest.mark.slow),
     ],
 )
 def test_broken_url_of_a_handler_warns_once_unless_its_jobs_have_lasting_checks(monitor, caplog, path, recurs, sources):
