@@ -163,6 +163,16 @@ def test_checkpoint_waits_for_the_commit_and_its_jobs(scheduler, simulation, com
     assert (scheduler.view(name).state, seen) == ("success", [(3, True)] if commits else [])
 
 
+def test_reset_of_the_checkpoint_outlasts_the_rollback_of_its_savepoint():
+    context = FakeContext()
+    with transaction.atomic():
+        context.checkpoint(1)
+        with suppress(OSError), transaction.atomic():
+            context.checkpoint(None)
+            raise OSError
+    assert context.checkpoints == [None]
+
+
 def test_checkpoint_survives_a_later_savepoint_and_a_callback_that_raises():
     context = FakeContext()
     with suppress(ZeroDivisionError), transaction.atomic():

@@ -13,13 +13,16 @@ from leaselib.errors import ConfigurationError
 def save_checkpoint(save: Callable[..., None], *, is_reset: bool) -> None:
     """Call a function now, or if there is a transaction to follow, once its rows and its jobs are stored.
 
-    A reset skips no work, so it also applies at once. Otherwise the error that has caused it would roll it back.
+    A reset skips no work, so it applies at once. Otherwise the error that has caused it would roll it back.
     """
     if (transaction := _followed()) is None:
         save()
         return
     if is_reset:
+        for each in hosts.open_transactions():
+            journal.drop_checkpoints(each)
         save(flush=False)  # A flush could wait for the transaction's own lock.
+        return
 
     def save_unless_finished() -> None:
         with suppress(ConfigurationError):  # `ctx.finish()` has ended the run in the same transaction.

@@ -349,6 +349,13 @@ def add_checkpoint(transaction: Transaction, save: Callable[[], None]) -> None:
     transaction.on_commit(callback, OBSERVER)
 
 
+def drop_checkpoints(transaction: Transaction) -> None:
+    """Keep the checkpoints that wait for a transaction's commit from being saved."""
+    for _, callback, *_ in transaction.entries:
+        if isinstance(callback, AfterJobs) and callback.is_checkpoint:
+            callback.function = None
+
+
 def is_committing() -> bool:
     """Return whether this thread is calling the callbacks of a commit that may have changes still to write."""
     return bool(_thread.commits)
