@@ -224,7 +224,9 @@ def test_drivers_own_connection_fails_the_run_only_by_its_commit(site, driver, e
         site.session.commit()  # The session's success says nothing about the other connection.
         try:
             if ending == "statement":
-                connection.cursor().execute("COMMIT")
+                connection.cursor().execute(
+                    "COMMIT",
+                )
             elif ending.startswith("commit"):
                 connection.commit()
         finally:

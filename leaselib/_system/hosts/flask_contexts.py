@@ -95,8 +95,8 @@ def _is_of_a_database(error: BaseException) -> bool:
 
 def _is_in_commit(frame: FrameSummary) -> bool:
     """Return whether a frame has failed in a call of `commit`, which in sqlite3 and psycopg2 has no frame itself."""
-    line = linecache.getline(frame.filename, frame.lineno or 0).encode()
-    failed_expression = line[frame.colno : frame.end_colno if frame.end_lineno == frame.lineno else None]
+    lines = [line.encode() for line in linecache.getlines(frame.filename)[(frame.lineno or 1) - 1 : frame.end_lineno]]
+    failed_expression = b"".join([*lines[:-1], lines[-1][: frame.end_colno]])[frame.colno :] if lines else b""
     return _COMMIT.search(failed_expression) is not None
 
 
