@@ -52,7 +52,11 @@ def read_marks(entries: Iterable[Entry]) -> dict[str, Mark]:
 
 
 def lost_marks(seen: Marks, found: Marks) -> list[Mark]:
-    """Return the marks that the store once had, and has lost."""
+    """Return the marks that the store once had, and has lost.
+
+    A mark that is lower but newer is not lost, because the late duplicate of an earlier write has lowered it. So this
+    misses a rewind to just before a setback of the store's clock.
+    """
     newest_ms = max((mark.at_ms for mark in found.values()), default=0)
     lost = []
     for name, mark in seen.items():
@@ -62,6 +66,5 @@ def lost_marks(seen: Marks, found: Marks) -> list[Mark]:
             if not may_be_evicted:
                 lost.append(mark)
         elif found[name].number < mark.number and found[name].at_ms <= mark.at_ms:
-            # A lower mark that was written later is only the late duplicate of an earlier write.
             lost.append(mark)
     return lost

@@ -150,7 +150,8 @@ def _can_catch_up(state: JobState, schedule: Schedule, slot_ms: int, delay: rang
     """Return whether the latest slot of a delay may start at its end."""
     facts, newest, is_one_off = state.facts, state.newest, isinstance(schedule, At)
     is_superseded = newest is not None and newest.slot_ms > slot_ms and not options.allows_overlap
-    is_last_of_stored_job = facts.is_stored and next_slot_ms(schedule, slot_ms) is None  # It waits for runs and pauses.
+    # Neither another run nor the job's own pause skips such a slot. It waits for them to end.
+    is_last_of_stored_job = facts.is_stored and next_slot_ms(schedule, slot_ms) is None
     if is_superseded and not is_last_of_stored_job:
         return False  # The store refuses the slot, because an extra run has started during the pause.
     if options.has_limit and delay.stop - slot_ms > max(options.max_late_ms, options.catch_up_ms):
