@@ -64,6 +64,7 @@ CHEAP, COSTLY = MAX_COST_S, 2 * MAX_COST_S
         ({"a.py::f[1]": COSTLY}, ["a.py::g"], {"a.py::f"}),
         ({"a.py::f": 2 * MAX_FIRST_COST_S}, [], {"a.py::f"}),
         ({"tests/contract/a.py::f": 2 * MAX_FIRST_COST_S}, [], set()),
+        ({"tests/contract/a.py::skipped": float("inf")}, [], {"tests/contract/a.py::skipped"}),
     ],
 )
 def test_costly_cases_are_listed_but_each_file_keeps_its_cheapest(costs, default_cases, names):

@@ -42,8 +42,8 @@ def choose_names(costs, default_cases=()):
     kept_names = set()
     for case in sorted(costs, key=costs.get):
         is_first = file_of(case) not in covered_files
-        is_affordable_once = costs[case] <= MAX_FIRST_COST_S or case.startswith(STORES_AND_FRAMEWORKS)
-        if costs[case] <= MAX_COST_S or (is_first and is_affordable_once):
+        first_limit_s = math.inf if case.startswith(STORES_AND_FRAMEWORKS) else MAX_FIRST_COST_S
+        if costs[case] <= MAX_COST_S or (is_first and costs[case] < first_limit_s):
             covered_files.add(file_of(case))
             kept_names.update(names_of(case))
     costly = (case for case in costs if case not in kept_names)

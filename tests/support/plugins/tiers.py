@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 RELEASE_TIER = Path(__file__).parents[2] / "release_tier.txt"
-"""Each line names a test function or one case. A case that is new or renamed therefore runs on each commit."""
+"""Each line names a test function or one case. A test that is new or renamed therefore runs on each commit."""
 
 
 def slow_except(values, *quick):
