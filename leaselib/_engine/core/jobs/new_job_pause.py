@@ -27,7 +27,7 @@ from leaselib.schedules import Schedule
 
 
 class NewJobPause:
-    """Applies the global pause to the jobs in code of one shard, before their first plan."""
+    """Applies the global pause to the jobs in code, before their first plan."""
 
     def __init__(self, core: CoreState) -> None:
         self._core = core
@@ -38,7 +38,7 @@ class NewJobPause:
         concerned = set(filter(self._unchecked_job, names))
         if concerned:
             request = ListEntries(EntryKind.HANDLER_PAUSES)
-            self._core.outbox.send(Query(request, self._on_entries, uses_entry_table=True))
+            self._core.outbox.send(Query(request, self._on_entries))
         return concerned
 
     def _on_entries(self, entries: list[Entry], now_ms: int) -> None:
@@ -63,7 +63,7 @@ class NewJobPause:
         change = doubt.plan_first_load(state, schedule, restore.unknown_until_ms)
         if change is not None and change.changes.get("doubt") and restore.has_finished:
             request = last_restore_request(restore._replace(stage="unreviewed"))
-            self._core.outbox.send(Query(request, uses_entry_table=True, purpose="ask for a review"))
+            self._core.outbox.send(Query(request, purpose="ask for a review"))
         return change
 
     def update_record(self, state: JobState, now_ms: int, read_for: Container[str]) -> bool:
@@ -85,7 +85,6 @@ class NewJobPause:
             UpdateJobMetadata.of(name, change.changes, change.expected),
             on_response=lambda _was_written, _now_ms: core.mark_stale([name]),
             on_error=lambda _error, failed_ms: core.reload_timers.push(name, failed_ms + core.timing.request_retry_ms),
-            uses_entry_table=True,
             purpose="extend the pause of all jobs, or a restore, to a new job",
         )
         core.outbox.send(update)

@@ -32,7 +32,7 @@ class SetbackPass:
         """Request the next page of the pass in progress."""
         if self._queries:
             query = self._queries[0]
-            self._instance.poll_core.outbox.send(Query(query, partial(self._on_page, query), uses_entry_table=True))
+            self._instance.core.outbox.send(Query(query, partial(self._on_page, query)))
 
     def _on_page(self, query: FindJobs, found: FoundJobs, now_ms: int) -> None:
         if self._queries[:1] != [query]:
@@ -42,7 +42,7 @@ class SetbackPass:
         self._loaded = found.jobs
         for _, name in new_jobs:
             self._instance.unread_after_setback.add(name)
-            self._instance.poll_core.load_job(name)
+            self._instance.core.load_job(name)
         if new_jobs:
             return
         if len(found.jobs) < PAGE_SIZE:
