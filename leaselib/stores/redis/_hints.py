@@ -16,6 +16,7 @@ from leaselib.errors import StoreError
 from leaselib.stores._connection import Deadline
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import DRIVER_ERRORS, is_refusal, is_unsupported, to_store_error
+from leaselib.stores.redis._keys import Keyspace
 from leaselib.stores.redis._transport.node import NodeConnection
 from leaselib.stores.redis._transport.topology import Topology
 
@@ -43,7 +44,8 @@ class RedisListener:
         deadline = Deadline(timeout)
         with self._translating_errors():
             if self._connection is None:
-                self._connection = self._topology.connect(self._topology.slot_map(deadline)[0], deadline)
+                hash_slot = Keyspace(self._config.namespace, is_cluster=self._config.is_cluster).hash_slot
+                self._connection = self._topology.connect(self._topology.slot_map(deadline)[hash_slot], deadline)
             elif not self._topology.is_current(self._connection, deadline):
                 raise redis.ConnectionError("the sentinels report another primary")
             self._connection.send_command("SUBSCRIBE", channel_of(self._config), deadline=deadline)

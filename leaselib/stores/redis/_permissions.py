@@ -13,7 +13,7 @@ from leaselib.stores._connection import Deadline
 from leaselib.stores._finding import Finding, error, ok
 from leaselib.stores.redis._config import RedisConfig
 from leaselib.stores.redis._errors import is_refusal, is_unsupported
-from leaselib.stores.redis._keys import EPOCH, Keyspace
+from leaselib.stores.redis._keys import Keyspace
 from leaselib.stores.redis._transport.node import NodeConnection
 
 # SADD fails harmlessly on a key of another type, so it is tried on the namespace's `epoch`, which is a string.
@@ -24,13 +24,13 @@ _TRY_IN_SCRIPT = "redis.call(unpack(ARGV))"
 
 def check_commands(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Iterator[Finding]:
     """Report the commands that one server does not offer where leaselib uses them, which is mostly in scripts."""
-    keyspace = Keyspace(config.namespace, sharded=config.sharded)
-    in_script = ("EVAL", _TRY_IN_SCRIPT, 1, keyspace.for_namespace("absent").first)
+    keyspace = Keyspace(config.namespace, is_cluster=config.is_cluster)
+    in_script = ("EVAL", _TRY_IN_SCRIPT, 1, keyspace.absent_key)
     probes = {}
     for name, probe in _probes(config, keyspace).items():
         if probe[0] in ("EVAL", "EVALSHA", "WAIT"):
             probes[name.upper()] = probe
-        # Do not require ASKING. A Redis Cluster has it, and a service that shards behind a proxy does not need it.
+        # Do not require ASKING. A Redis Cluster has it, and a cluster behind a proxy does not need it.
         elif name != "asking":
             probes[f"{name.upper()} in scripts"] = (*in_script, *probe)
     replies = connection.call_all(probes.values(), deadline)
@@ -44,7 +44,7 @@ def check_commands(config: RedisConfig, connection: NodeConnection, deadline: De
 
 def check_permissions(config: RedisConfig, connection: NodeConnection, deadline: Deadline) -> Finding:
     """Report the commands that one server denies."""
-    keyspace = Keyspace(config.namespace, sharded=config.sharded)
+    keyspace = Keyspace(config.namespace, is_cluster=config.is_cluster)
     probes = _probes(config, keyspace)
     replies = connection.call_all(probes.values(), deadline)
     denied = [name for name, reply in zip(probes, replies, strict=True) if is_refusal(reply)]
@@ -59,7 +59,7 @@ def check_permissions(config: RedisConfig, connection: NodeConnection, deadline:
 
 
 def _probes(config: RedisConfig, keyspace: Keyspace) -> dict[str, tuple[str | bytes | int, ...]]:
-    key = keyspace.for_namespace("absent").first
+    key = keyspace.absent_key
     arguments: dict[str, tuple[str | bytes | int, ...]] = {
         "evalsha": ("0" * 40, 1, key),
         "eval": ("return 0", 1, key),
@@ -74,7 +74,7 @@ def _probes(config: RedisConfig, keyspace: Keyspace) -> dict[str, tuple[str | by
     }
     if config.wait_replicas:
         arguments["wait"] = (0, 1)
-    if config.sharded:
+    if config.is_cluster:
         arguments["asking"] = ()
     probes = {name: (name.upper(), *values) for name, values in arguments.items()}
-    return probes | {"sadd": ("EVAL", _TRY_SADD, 1, keyspace.for_namespace(EPOCH).first)}
+    return probes | {"sadd": ("EVAL", _TRY_SADD, 1, keyspace.epoch_key)}

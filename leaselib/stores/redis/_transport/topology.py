@@ -39,7 +39,7 @@ class Topology:
         self._addresses = config.addresses  # In order of preference.
 
     def slot_map(self, deadline: Deadline) -> Sequence[Node]:  # noqa: ARG002
-        """Return the node for each hash slot. An unsharded server has the single slot 0."""
+        """Return the node for each hash slot. A single server has the single slot 0."""
         return (None,)
 
     def connect(self, node: Node, deadline: Deadline) -> NodeConnection:
@@ -137,7 +137,7 @@ class SentinelTopology(Topology):
 
 
 class ClusterTopology(Topology):
-    """A Redis Cluster, or a sharded service that routes commands behind one endpoint."""
+    """A Redis Cluster, or a service that splits its keys in the same way behind one endpoint."""
 
     def __init__(self, config: RedisConfig) -> None:
         super().__init__(config)
@@ -190,7 +190,7 @@ def _closing_on_error(connection: NodeConnection) -> Iterator[None]:
 def _query_slot_map(connection: NodeConnection, deadline: Deadline) -> Sequence[Node]:
     reply = connection.call("CLUSTER", "SLOTS", deadline=deadline)
     if is_unsupported(reply):
-        # A proxy hides the shards and routes each command itself.
+        # A proxy hides the nodes and routes each command itself.
         return [connection.address] * HASH_SLOTS
     slot_map: list[Node] = [None] * HASH_SLOTS
     for first, last, primary, *_replicas in _require_list(reply, "no hash slots are assigned"):

@@ -80,8 +80,13 @@ function operations.scan_job(runs_key, _, since, candidates)
   local rows = {}
   for _, field in ipairs(candidates) do
     local run = load_run(runs_key, field)
-    if run and run.status == 'running' and not is_live(run) and run.lease_end >= since then
-      rows[#rows + 1] = load_row(runs_key, field)
+    if run and run.status == 'running' then
+      if is_live(run) then
+        -- A heartbeat during a migration has not updated the index. Later scans would miss an entry from before `since`.
+        try(index_run, runs_key, field, run)
+      elseif run.lease_end >= since then
+        rows[#rows + 1] = load_row(runs_key, field)
+      end
     end
   end
   return encode(rows)
