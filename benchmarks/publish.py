@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import bench_calls
+import bench_cluster
 import bench_finished
 import bench_hosted
 import bench_peers
@@ -221,6 +222,7 @@ PARTS = {
     "starts": Part(starts, bench_starts.PACKAGES),
     "writes": Part(lambda servers, options: bench_writes.writes_table(servers, options.rounds), bench_writes.PACKAGES),
     "instances": Part(instances),
+    "cluster": Part(lambda servers, options: bench_cluster.cluster_table(options.rounds)),
     "storage": Part(lambda servers, options: storage_table()),
     "finished": Part(lambda servers, options: bench_finished.finished_table(), bench_finished.PACKAGES),
 }
