@@ -21,9 +21,6 @@ duration, because the lease is running out meanwhile. That total limit is `SLOW_
 a slow store, it can fail a poll for stored jobs that shares its batch with a claim. After such a failure, the next poll
 is therefore sent without claims.
 
-On Redis Cluster, a frozen node can use up a batch's time. The scan for expired leases may then take up to
-`BRIEF_TIMEOUT_S` longer, to read the records on the other nodes.
-
 Do not raise a limit to suit a slow store. After a failover, a request can spend its limit on a dead connection.
 With a longer limit, leases could expire meanwhile, and an instance that is shutting down might not record its outcomes.
 """

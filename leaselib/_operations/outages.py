@@ -6,7 +6,7 @@ threads. So the retries stop once writes have been failing for `RESTART_MS`.
 
 RESTART_MS = 3_000
 QUIET_MS = 60_000
-"""An outage ends after this long without a failure. A success does not end it, because other shards may be working."""
+"""An outage ends after this long without a failure. A success does not end it, as an unstable store has some too."""
 
 
 class Outage:

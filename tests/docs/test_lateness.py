@@ -5,7 +5,7 @@ import re
 import pytest
 
 from leaselib import Every
-from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms, to_ms
 from tests.docs import pages
@@ -37,8 +37,8 @@ class Site(World):
     def start(self, name):
         """Start an instance that has one thread, and waits out nearly all of each jitter."""
         timing = Timing(poll_interval_ms=10_000).with_poll_interval(MINUTE_MS)
-        state = InstanceState(name, WorkerCapacity(1), timing, info={"since": self.store_ms})
-        return self.instance(self.job, name=name, workers=state, share=0.99)
+        settings = InstanceSettings(name, WorkerCapacity(1), timing, info={"since": self.store_ms})
+        return self.instance(self.job, name=name, workers=settings, share=0.99)
 
     def advance_to(self, time_ms):
         self.advance(time_ms - self.now_ms)

@@ -48,7 +48,7 @@ def run_backlog(store):
 
 def test_backlog_runs_once_and_only_a_server_gets_following_batches(store, released):
     run_backlog(store)
-    assert bool(released) == (store._has_server and not store.sharded)
+    assert bool(released) == store._has_server
 
 
 @pytest.mark.system

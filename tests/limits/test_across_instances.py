@@ -189,7 +189,7 @@ def test_backlog_behind_stuck_runs_falls_behind():
     site.enqueue(5)
     for minutes, falls_behind in [(50, False), (20, True)]:
         site.advance(minutes * 60_000)
-        assert instance.coordinator.instance.report().limits["mail"].falls_behind == falls_behind
+        assert instance.coordinator.core.report().limits["mail"].falls_behind == falls_behind
 
 
 @pytest.mark.parametrize(
@@ -262,7 +262,7 @@ def test_record_of_the_turn_is_hidden_and_expires():
 def test_backlog_waits_for_the_limit_only_if_all_places_are_taken(workers, is_throttling):
     site = site_with(instances=1, jobs=5, workers=workers, concurrency=2, duration_ms=lambda: 60_000)
     site.advance(5_000)
-    assert site.instances["i0"].coordinator.instance.report().limits["mail"].is_throttling == is_throttling
+    assert site.instances["i0"].coordinator.core.report().limits["mail"].is_throttling == is_throttling
 
 
 def test_backlog_behind_stuck_runs_is_counted_every_few_minutes():

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from leaselib._engine.core import InstanceState, WorkerCapacity
 from leaselib._engine.core.shared_state import MAX_REPORTED_TRIES
 from leaselib._monitoring.definitions import read_fleet
 from leaselib._monitoring.failing_handlers import find_failing_handlers, reported_tries
 from leaselib._util.clock import to_ms
 from tests.missing_work.mail_site import OUTAGE, mail_site
+from tests.support.harness import World
 from tests.support.operators.dashboard import fetch, forms_for, submit_form
 
 pytestmark = pytest.mark.slow
@@ -153,11 +153,11 @@ def test_burst_of_failures_is_reported_while_two_of_its_watched_jobs_remain(site
 
 @pytest.mark.parametrize("interval_ms", [200, 7_000, 29_000, 45_000, 120_000])
 def test_watched_jobs_cover_the_last_quarter_of_an_hour_of_a_long_outage(interval_ms):
-    instance = InstanceState("a", WorkerCapacity(1))
+    core = World().instance().coordinator.core
     starts = range(1, 3_600_000, interval_ms)
     for start_ms in starts:
-        instance.note_failed_first_try("mail", SimpleNamespace(started_ms=start_ms, job=f"mail:{start_ms}"))
-    watched = [start_ms for start_ms, _ in instance.failed_tries["mail"]]
+        core.note_failed_first_try("mail", SimpleNamespace(started_ms=start_ms, job=f"mail:{start_ms}"))
+    watched = [start_ms for start_ms, _ in core.failed_tries["mail"]]
     assert (len(watched), watched[-1]) == (MAX_REPORTED_TRIES, starts[-1])
     assert watched[-1] - watched[0] >= 900_000
     assert max(later - earlier for earlier, later in pairwise(watched)) <= max(interval_ms, 60_000)

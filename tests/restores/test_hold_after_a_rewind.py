@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Every, StoreError
-from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._engine.runtime.rewinds import Rewinds
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._leases.formats.entries import EntryKind
@@ -183,7 +183,7 @@ def test_rewind_is_reported_while_a_stored_job_runs_and_another_waits_for_its_ta
     world, rewinds = World(), []
     world.work = lambda instance, attempt: Work(600_000)
     instance = world.instance(workers=1)
-    instance.coordinator.instance.on_rewind = rewinds.append
+    instance.coordinator.core.on_rewind = rewinds.append
     instance.add_handler()
     world.store.put_job("export", "send", At(from_ms(world.store_ms)))
     world.advance(5_000)
@@ -203,7 +203,7 @@ def test_long_loss_does_not_repeat_a_run_in_code_that_was_unfinished_in_the_back
     world.work = lambda instance, attempt: Work(5_000)
     instance = world.instance(spec(every=300))
     rewinds = []
-    instance.coordinator.instance.on_rewind = rewinds.append
+    instance.coordinator.core.on_rewind = rewinds.append
     while not instance.events("start"):
         world.advance(1_000)
     (run,) = stored_runs.state_of(world.store, "job").unfinished
@@ -214,7 +214,7 @@ def test_long_loss_does_not_repeat_a_run_in_code_that_was_unfinished_in_the_back
     while not rewinds:
         world.advance(100)
     assert held_jobs(world.store, rewinds[0]) == {"job"}
-    instance.coordinator.instance.open_rewinds = 0
+    instance.coordinator.core.open_rewinds = 0
     world.advance(60_000)
     assert len(instance.events("start")) == start_count
     assert run.slot_ms in [entry.first_ms for entry in stored_runs.state_of(world.store, "job").facts.doubt.slots]
@@ -224,9 +224,9 @@ def test_long_loss_does_not_repeat_a_run_in_code_that_was_unfinished_in_the_back
     ("timing", "has_mark"), [(Timing(), True), (Timing().without_control(), False)], ids=["instance", "single run"]
 )
 def test_only_a_lasting_instance_writes_a_mark(timing, has_mark):
-    world, state = World(), InstanceState("a", WorkerCapacity(4), timing)
-    state.on_rewind = mock.Mock()
-    instance = world.instance(spec(every=60), workers=state)
+    world, settings = World(), InstanceSettings("a", WorkerCapacity(4), timing)
+    instance = world.instance(spec(every=60), workers=settings)
+    instance.coordinator.core.on_rewind = mock.Mock()
     world.advance(65_000)
     assert instance.events("start")
     assert bool(world.store.send_request(ListEntries(EntryKind.MARKS))) == has_mark

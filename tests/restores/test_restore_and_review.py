@@ -956,11 +956,11 @@ def test_restore_stays_unfinished_if_it_cannot_read_a_run_that_it_must_end(site)
     def fail_for_one_job(jobs, counted, *args):
         states = job_states(jobs, counted, *args)
         if counted == 0 and "live" in states:  # The earlier read, which saves the checkpoint, succeeds.
-            states["live"] = StoreError("Its shard is unavailable.", transient=True, job="live")
+            states["live"] = StoreError("Its record is locked.", transient=True, job="live")
         return states
 
     with mock.patch.object(site.store, "job_states", fail_for_one_job):
-        assert "Its shard is unavailable" in " ".join(site.cli("restore --rewound --yes", code=1).split())
+        assert "Its record is locked" in " ".join(site.cli("restore --rewound --yes", code=1).split())
     site.cli("restore --rewound --yes")
     assert site.store.unfinished(["live"]) == []
     assert ("live", "unfinished") in site.in_doubt()

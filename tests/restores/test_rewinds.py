@@ -96,7 +96,7 @@ class Site:
         """Wait until each instance has passed the last slot. A claim that only reaches the restored store wins."""
 
         def has_passed(scheduler):
-            claim = scheduler._internals.launcher.runtime._instance.find_job("tick").next_claim
+            claim = scheduler._internals.launcher.runtime._core.jobs.get("tick").next_claim
             return claim is not None and claim.slot_ms > time.time() * 1000 + 500
 
         until(lambda: all(map(has_passed, self.schedulers)), "the time between two slots", within_s=60)
@@ -182,8 +182,8 @@ def test_failover_repeats_no_mail_of_an_instance_that_still_waits_for_the_silent
 def test_stop_ends_the_wait_for_the_other_instances():
     with started() as app:
         with app.engine.lock:
-            app.engine._instance.open_rewinds += 1
-            app.engine._instance.on_rewind(Rewind(0, True, frozenset(), frozenset(), None))
+            app.engine._core.open_rewinds += 1
+            app.engine._core.on_rewind(Rewind(0, True, frozenset(), frozenset(), None))
         app.wait("store_error")
         assert thread_names("rewind")
     assert not thread_names("rewind")
@@ -244,7 +244,7 @@ def test_watching_costs_no_round_trip_and_a_late_write_is_no_rewind(is_late):
     for on_rewind in (None, rewinds.append):
         world = World()
         instance = world.instance(spec(every=60))
-        instance.coordinator.instance.on_rewind = on_rewind
+        instance.coordinator.core.on_rewind = on_rewind
         instance.add_handler()
         world.advance(10_000)
         if is_late:
@@ -263,7 +263,7 @@ def test_watching_costs_no_round_trip_and_a_late_write_is_no_rewind(is_late):
 def watching_instance(world, rewinds, **options):
     """Return an instance that notices rewinds. Nothing holds their work, so they stay open."""
     instance = world.instance(**options)
-    instance.coordinator.instance.on_rewind = rewinds.append
+    instance.coordinator.core.on_rewind = rewinds.append
     instance.add_handler(jitter=2)
     return instance
 
@@ -297,7 +297,7 @@ def test_backup_that_comes_back_twice_is_a_long_loss_both_times():
         world.advance(duration_ms)
         world.store._data = deepcopy(backup)
         world.advance(1_500)
-        instance.coordinator.instance.open_rewinds = 0
+        instance.coordinator.core.open_rewinds = 0
     assert [rewind.is_brief for rewind in rewinds] == [False, False]
 
 

@@ -136,8 +136,7 @@ def test_jobs_start_in_the_order_of_the_calls(scheduler):
             with transaction.atomic():
                 enqueue_rows(scheduler, rows)
         assert all_started.wait(60)
-    # Each node of a cluster has a queue of its own.
-    assert (sorted(started) if scheduler.store.sharded else started) == list(range(320))
+    assert started == list(range(320))
 
 
 def test_adjacent_jobs_go_to_their_own_stores(scheduler):

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from leaselib._engine.core import InstanceState
+from leaselib._engine.core import CoreState
 from leaselib._engine.runtime.thread_group import ThreadGroup
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._jobs.wording import remedies
@@ -30,14 +30,14 @@ class Rewinds:
         self,
         store: Store,
         group: ThreadGroup,
-        instance: InstanceState,
+        core: CoreState,
         *,
         emit: Callable[..., None],
         is_stopping: Callable[[], bool],
     ) -> None:
         self._store = store
         self._group = group
-        self._instance = instance
+        self._core = core
         self._emit = emit
         self._is_stopping = is_stopping
 
@@ -46,7 +46,7 @@ class Rewinds:
         try:
             self._group.spawn("rewind", partial(self._run, rewind))
         except RuntimeError as error:
-            self._instance.open_rewinds -= 1
+            self._core.open_rewinds -= 1
             self._report(rewind, 0, str(error))
 
     def _run(self, rewind: Rewind) -> None:
@@ -59,7 +59,7 @@ class Rewinds:
                 self._group.report_internal_error()
         finally:
             with self._group.lock:
-                self._instance.open_rewinds -= 1
+                self._core.open_rewinds -= 1
 
     def _hold(self, rewind: Rewind) -> bool:
         """Hold the work and report the rewind. Return False if the store was emptied, which the core reports itself."""

@@ -8,7 +8,7 @@ from random import Random
 from typing import NamedTuple
 
 from leaselib import overview
-from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._engine.core.state.capacity import Reservation, Source
 from leaselib._jobs.config.options import job_options
 from leaselib._util.clock import from_ms
@@ -56,8 +56,8 @@ class Trial(World):
     def _start(self, name, lifetime):
         plan = self.plan
         timing = Timing() if plan.poll_ms is None else Timing().with_poll_interval(plan.poll_ms)
-        state = InstanceState(name, WorkerCapacity(THREADS), timing, info={"since": self.store_ms})
-        instance = self.instance(name=name, workers=state, share=None, start=False)
+        settings = InstanceSettings(name, WorkerCapacity(THREADS), timing, info={"since": self.store_ms})
+        instance = self.instance(name=name, workers=settings, share=None, start=False)
         for job in plan.jobs:
             options = job.options[lifetime.release]
             if job.is_stored:
@@ -73,7 +73,7 @@ class Trial(World):
 
     def _occupy_threads(self, instance, until_ms):
         """Take each thread as soon as it is free, until the time has come."""
-        capacity = instance.coordinator.instance.capacity
+        capacity = instance.coordinator.core.capacity
         while capacity.free:
             reservation = Reservation(capacity, Source(limit=THREADS), is_short=False)
             self.at(until_ms, instance, lambda taken=reservation: instance.decide(lambda _: taken.release()))

@@ -157,11 +157,7 @@ class SideBySide:
         before_ms = to_ms(self.store.now())
         listed = self.store.jobs()
         times_ms = self._times_since(before_ms)
-        # A sharded store keeps its job list on another shard, which only a purge updates.
-        if self.store.sharded:
-            assert set(self.reference.jobs(times_ms[-1])) <= set(listed) <= set(self.jobs)
-        else:
-            assert any(listed == self.reference.jobs(now_ms) for now_ms in times_ms), f"wrong jobs: {listed}"
+        assert any(listed == self.reference.jobs(now_ms) for now_ms in times_ms), f"wrong jobs: {listed}"
 
     def _compare_statuses(self) -> None:
         """Assert that the statuses agree. A pause may end during the call."""

@@ -186,7 +186,7 @@ class Cluster(World):
 
     def _new_store(self):
         epoch = f"{self.store_ms}-{next(self._store_numbers):032x}"
-        return self._store_factory(StoreClock(self), epoch, self._on_decision, self.plan.shard)
+        return self._store_factory(StoreClock(self), epoch, self._on_decision)
 
     def _owner(self, token):
         _seed, name, _serial = token.split("-")

@@ -86,7 +86,7 @@ def _base_plan(rng: Random, seed: int, jobs: tuple[JobPlan, ...], size: int) -> 
         )
         for number in range(size)
     )
-    return Plan(
+    plan = Plan(
         seed=seed,
         jobs=jobs,
         hosts=hosts,
@@ -95,8 +95,9 @@ def _base_plan(rng: Random, seed: int, jobs: tuple[JobPlan, ...], size: int) -> 
         faults_end_ms=faults_end_ms,
         settled_ms=settled_ms,
         end_ms=max(span_ms, settled_ms + healthy_ms),
-        shard="node" if rng.random() < 1 / 4 else "",
     )
+    rng.random()  # Without this draw, the seeds that tests name would get other faults.
+    return plan
 
 
 def _random_job(rng: Random, name: str, intervals_ms: tuple[int, ...] = INTERVALS_MS) -> JobPlan:

@@ -94,7 +94,7 @@ class Monitor:
 
     def on_return(self, batch, responses):
         self._busy_channels.discard(batch.channel)
-        if batch.channel == "main" and not self._cluster.plan.shard:
+        if batch.channel == "main":
             self._has_met_outage = all(isinstance(one, StoreError) and one.job is None for one in responses)
 
     def on_request(self, request):

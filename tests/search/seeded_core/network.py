@@ -5,7 +5,7 @@ from functools import partial
 
 from leaselib import StoreError
 from tests.search.seeded_core.plan import PAUSING_STORE, REJECTION, SLOW_STORE
-from tests.support.harness import START_MS, Delivery
+from tests.support.harness import START_MS
 
 MAX_LATENCY_MS = 12
 """The longest one-way latency without faults."""
@@ -92,8 +92,7 @@ class Transmission:
         cluster.at(cluster.now_ms + self._batch.timeout_ms, self._member, partial(self._fail, "timed out"))
 
     def _errors(self, message, *, transient=True):
-        delivery = Delivery(error=StoreError(message, transient=transient), shard_error=bool(self._cluster.plan.shard))
-        return [delivery.error_of(request) or delivery.error for request in self._batch.requests]
+        return [StoreError(message, transient=transient)] * len(self._batch.requests)
 
     def _fail(self, message):
         if not self._completed:

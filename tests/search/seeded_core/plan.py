@@ -156,7 +156,6 @@ class Plan:
     Attributes:
         faults_end_ms: After this time there are only operator actions and at most one permanent fault.
         settled_ms: From this time on, all liveness bounds must hold.
-        shard: The shard name if the store behaves as a node of a cluster, whose errors and epochs are per job.
         tolerates_slowness: Whether the leases are long enough, and the other faults few enough, for work to go on
             during a slow spell.
         tolerates_rejections: Whether the only faults are rejections that the leases must outlast.
@@ -172,7 +171,6 @@ class Plan:
     settled_ms: int
     end_ms: int
     faults: tuple[Fault, ...] = ()
-    shard: str = ""
     tolerates_slowness: bool = False
     tolerates_rejections: bool = False
     overlaps: bool = False

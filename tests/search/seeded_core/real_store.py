@@ -37,7 +37,7 @@ UNSUPPORTED_FAULTS = ("failover", SPLIT)
 
 def check_plan_on(sut, plan):
     """Run a plan on a `StoreUnderTest`, and return the cluster and the violations."""
-    plan = replace(plan.without(UNSUPPORTED_FAULTS), shard="node" if sut.store.sharded else "")
+    plan = plan.without(UNSUPPORTED_FAULTS)
     with contextlib.ExitStack() as cleanup:
         if isinstance(sut.clock, SteppedClock):
             cleanup.callback(freeze_clock, sut.clock.path, 0)

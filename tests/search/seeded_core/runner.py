@@ -110,7 +110,7 @@ def describe_failure(result):
         f"seed {plan.seed}: {len(result.violations)} violations",
         *(relative_times(str(violation)) for violation in result.violations[:5]),
         *map(str, plan.jobs),
-        f"instances={len(plan.hosts)} workers={plan.workers} shard={plan.shard!r} settled_ms={plan.settled_ms}",
+        f"instances={len(plan.hosts)} workers={plan.workers} settled_ms={plan.settled_ms}",
         *(f"fault {index}: {plan.faults[index]}" for index in kept),
         f"replay: {shlex.quote(sys.executable)} -m tests.search seeded_core --seed {plan.seed} --faults {faults}",
     ]

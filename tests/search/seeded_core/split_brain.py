@@ -27,8 +27,7 @@ class OldPrimary:
         responses = self._store.execute([request.body for request in batch.requests], 1)
         for index, request in enumerate(batch.requests):
             if needs_replication(request.body, responses[index]):
-                job = request.job if cluster.plan.shard else None
-                responses[index] = StoreError("not replicated", transient=True, job=job, unreplicated=True)
+                responses[index] = StoreError("not replicated", transient=True, unreplicated=True)
                 wait_ms = min(WAIT_TIMEOUT_MS, batch.timeout_ms * 6 // 10)
                 cluster.counts[f"unconfirmed {request.kind}"] += 1
             else:

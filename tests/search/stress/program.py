@@ -40,7 +40,6 @@ def shrink_timeouts(scheduler):
         presence_interval_ms=500,
         presence_debounce_ms=10,
         job_refresh_interval_ms=900,
-        shard_job_refresh_interval_ms=900,
         overdue_scan_interval_ms=900,
     )
     settings = RuntimeSettings(timing=timing, worker_idle_s=0.01, max_sleep_ms=100)

@@ -72,7 +72,6 @@ class Delivery:
         error: Replaces the responses.
         executed: Whether the store executes the requests despite the error.
         affects: Selects the requests that get the error.
-        shard_error: Fail like one shard of a cluster: each error names a job, and requests without a job succeed.
     """
 
     out_ms: int = 0
@@ -80,23 +79,17 @@ class Delivery:
     error: StoreError | None = None
     executed: bool = False
     affects: Callable[[SentRequest], bool] = lambda request: True
-    shard_error: bool = False
 
     def error_of(self, request):
         """Return the error that replaces a request's response, or None."""
-        if self.error is None or not self.affects(request):
-            return None
-        if not self.shard_error:
-            return self.error
-        job = request.body.jobs[0] if request.kind in ("states", "scan") else request.job
-        return _for_job(self.error, job) if job else None
+        return self.error if self.error is not None and self.affects(request) else None
 
     def failed_response(self, request, error, response):
         """Return the result of a failed request. A query for several jobs still succeeds for the unaffected ones."""
         if request.kind != "states" or error.job is None:
             return error
         return [
-            _for_job(error, job) if self.shard_error or job == error.job else state
+            _for_job(error, job) if job == error.job else state
             for job, state in zip(request.body.jobs, response, strict=True)
         ]
 

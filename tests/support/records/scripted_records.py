@@ -20,7 +20,7 @@ def malformed(job="job"):
 
 
 def outage(job=None):
-    """Return the error of an unreachable store or, with `job`, of that job's shard."""
+    """Return the error of an unreachable store or, with `job`, a transient error of that job alone."""
     return StoreError("The store is down.", transient=True, job=job)
 
 

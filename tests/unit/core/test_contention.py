@@ -124,7 +124,7 @@ def test_claim_whose_response_was_lost_is_sent_again():
 
 def test_store_without_previews_receives_every_claim():
     world, b = behind_another_instance()
-    b.coordinator.instance.can_preview_claims = False
+    b.coordinator.core.settings.can_preview_claims = False
     world.advance(1_000)
     assert world.sent("preview") == []
     assert sorted(request.job for request in world.sent("claim", "b")) == sorted(JOBS)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._leases.metadata import RunRequest
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
@@ -31,7 +31,7 @@ def request_run(world, job="job", deadline_ms=None):
 def polling_instance(world: World, name: str = "a", **options: object) -> Instance:
     """Create an instance that polls for operator actions every three seconds."""
     return world.instance(
-        spec(catch_up=0, **options), name=name, workers=InstanceState(name, WorkerCapacity(4), POLLING)
+        spec(catch_up=0, **options), name=name, workers=InstanceSettings(name, WorkerCapacity(4), POLLING)
     )
 
 
@@ -102,8 +102,8 @@ def test_override_is_dropped_when_the_store_loses_it() -> None:
 def test_instance_stopped_before_its_first_response_shuts_down() -> None:
     world = World()
     world.cut()
-    state = InstanceState("a", WorkerCapacity(4))
-    a = world.instance(spec(), workers=state)
+    settings = InstanceSettings("a", WorkerCapacity(4))
+    a = world.instance(spec(), workers=settings)
     a.stop()
     world.advance(1_000)
     world.restore()
@@ -150,7 +150,9 @@ def test_first_slot_of_an_override_runs_even_if_it_precedes_the_next_poll() -> N
 
 def test_run_request_waits_for_a_worker_until_its_deadline() -> None:
     world = World()
-    world.instance(spec(every=10**9), spec("long", every=10**9), workers=InstanceState("a", WorkerCapacity(1), POLLING))
+    world.instance(
+        spec(every=10**9), spec("long", every=10**9), workers=InstanceSettings("a", WorkerCapacity(1), POLLING)
+    )
     world.work = lambda instance, attempt: Work(2 * MINUTE_MS)
     for job in ("long", "job"):
         world.advance(5_000)
@@ -171,7 +173,7 @@ def test_run_request_is_claimed_once_although_several_polls_return_it():
 
 def test_presence_follows_job_changes_data_loss_and_stop():
     world = World()
-    a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)))
+    a = world.instance(spec(), workers=InstanceSettings("a", WorkerCapacity(4)))
     world.advance(1_000)
     a.add(spec("other"))
     world.advance(1_000)
@@ -186,14 +188,14 @@ def test_presence_follows_job_changes_data_loss_and_stop():
 
 def test_one_instance_per_minute_scans_for_overdue_jobs():
     world = World()
-    a, b = (world.instance(spec(), name=name, workers=InstanceState(name, WorkerCapacity(4))) for name in "ab")
+    a, b = (world.instance(spec(), name=name, workers=InstanceSettings(name, WorkerCapacity(4))) for name in "ab")
     world.advance(3 * MINUTE_MS)
     assert a.overdue_scans + b.overdue_scans == 3
 
 
 def test_short_lived_instance_scans_for_overdue_jobs():
     world = World()
-    a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)))
+    a = world.instance(spec(), workers=InstanceSettings("a", WorkerCapacity(4)))
     world.advance(5_000)
     assert a.overdue_scans == 0
     world.advance(10_000)
@@ -203,7 +205,7 @@ def test_short_lived_instance_scans_for_overdue_jobs():
 @pytest.mark.parametrize("event", ["suspension", "outage"])
 def test_overdue_scan_waits_until_jobs_have_caught_up(event):
     world = World()
-    a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)))
+    a = world.instance(spec(), workers=InstanceSettings("a", WorkerCapacity(4)))
     world.advance(1_000)
     if event == "suspension":
         a.freeze(100_000)
@@ -226,7 +228,7 @@ def test_overdue_scan_waits_until_jobs_have_caught_up(event):
 def test_single_instance_scans_in_every_minute(share, start_ms):
     world = World()
     world.advance(start_ms)
-    a = world.instance(spec(), workers=InstanceState("a", WorkerCapacity(4)), share=share)
+    a = world.instance(spec(), workers=InstanceSettings("a", WorkerCapacity(4)), share=share)
     world.advance(2 * MINUTE_MS - start_ms - 1)
     for _ in range(10):
         before = a.overdue_scans

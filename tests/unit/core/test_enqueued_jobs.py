@@ -22,7 +22,7 @@ def idle_worker(**options):
 
 def enqueue(world, instance, name="job"):
     world.store.put_job(name, "send", At(from_ms(world.store_ms)))
-    instance.decide(lambda _: instance.coordinator.instance.poll_stored_jobs({"send": name}))
+    instance.decide(lambda _: instance.coordinator.core.poll_stored_jobs({"send": name}))
 
 
 def test_job_starts_two_round_trips_after_it_was_stored():
@@ -55,14 +55,6 @@ def test_job_behind_a_backlog_stays_in_the_store():
     enqueue(world, instance)
     world.advance(2_000)
     assert "job" not in {name for names in world.loads() for name in names}
-
-
-def test_job_of_a_sharded_store_is_loaded_only_after_the_poll():
-    world, instance = idle_worker(shard="node")
-    world.requests.clear()
-    enqueue(world, instance)
-    world.advance(ROUND_TRIP_MS - 1)
-    assert world.loads() == []
 
 
 def test_job_does_not_start_after_a_stop():
@@ -102,15 +94,6 @@ def test_job_that_is_locked_at_first_starts_after_a_later_poll():
 
 def fail_polls(world):
     fail_requests(world, locked("index"), lambda request: request.kind in ("find_jobs", "list_entries"))
-
-
-def test_job_of_a_sharded_store_does_not_start_while_the_pause_of_its_handler_cannot_be_read():
-    world, instance = idle_worker(shard="node")
-    world.store.pause(handler="send")
-    fail_polls(world)
-    enqueue(world, instance)
-    world.advance(2_000)
-    assert instance.events("start") == []
 
 
 def test_job_does_not_overtake_a_backlog_while_the_polls_fail():

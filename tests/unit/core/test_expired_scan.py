@@ -72,27 +72,8 @@ def test_finished_run_is_no_longer_watched():
     assert (b.coordinator.backups_held(), b.watched) == (0, [])
 
 
-def test_run_of_a_job_that_the_store_reports_as_idle_no_longer_counts_as_backed_up():
-    world, _, b = runner_and_backup(work_ms=60_000)
-    world.work = lambda instance, attempt: Work(600_000)
-    world.instance(hourly("unrelated"), name="c")
-
-    def respond(request):
-        (found,) = MemoryStore.execute(world.store, [request], 1)
-        if not isinstance(request, ScanExpired):
-            return found
-        return found._replace(idle=tuple(job for job in request.jobs if not world.store.unfinished([job])))
-
-    world.store.execute = lambda requests, timeout: [respond(request) for request in requests]
-    world.advance(40_000)
-    assert b.coordinator.backups_held() == 1
-    world.advance(20_000 + 2 * HEARTBEAT_MS)
-    assert b.coordinator.backups_held() == 0
-
-
 @pytest.mark.parametrize("own", [0, 1, 3])
-@pytest.mark.parametrize("shard", ["", "node"], ids=["custom store", "a cluster"])
-def test_backup_with_its_own_runs_takes_over_on_a_store_that_scans_only_named_jobs(shard: str, own: int):
+def test_backup_with_its_own_runs_takes_over_on_a_store_that_scans_only_named_jobs(own: int):
     world = World()
     world.work = lambda instance, attempt: Work(600_000)
 
@@ -105,8 +86,8 @@ def test_backup_with_its_own_runs_takes_over_on_a_store_that_scans_only_named_jo
 
     world.store.execute = lambda requests, timeout: [respond(request) for request in requests]
     job = spec(every=10, lease=3, heartbeat=0.5, catch_up=0)
-    a = world.instance(job, name="a", shard=shard)
-    b = world.instance(job, *(hourly(f"own{number}") for number in range(own)), name="b", shard=shard)
+    a = world.instance(job, name="a")
+    b = world.instance(job, *(hourly(f"own{number}") for number in range(own)), name="b")
     world.advance(9_990)
     b.freeze(20)
     world.advance(2_000)
@@ -155,10 +136,9 @@ def test_dead_run_older_than_the_latest_run_is_not_started():
     assert a.summary("start") == [("start", "scheduled")]
 
 
-@pytest.mark.parametrize("shard", ["", "node"])
-def test_scan_names_every_job_although_no_run_is_known(shard):
+def test_scan_names_every_job_although_no_run_is_known():
     world = World()
-    world.instance(without_catch_up("one"), without_catch_up("two"), shard=shard)
+    world.instance(without_catch_up("one"), without_catch_up("two"))
     world.advance(2 * HEARTBEAT_MS)
     assert [request.body.jobs for request in world.sent("scan")] == [("one", "two")]
 

@@ -4,38 +4,19 @@ import itertools
 
 import pytest
 
+from leaselib import At
+from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
-from tests.support.harness import START_MS, Delivery, Work, World, spec, transient_error
-from tests.support.harness.core_scenarios import ERROR_THEN_OK, MINUTE_MS, fail_requests, locked, store_events
-
-
-def shard_outage_with_a_waiting_job():
-    """Return a world whose shard has just gone down, an instance, and the job that waits for its only worker."""
-    world = World()
-    a = world.instance(spec(catch_up=0), spec("other", catch_up=0), workers=1, shard="node")
-    world.work = lambda instance, attempt: Work(20_000)
-    world.advance(MINUTE_MS + 500)  # One job runs while the other waits for the worker.
-    (waiting,) = {"job", "other"} - {attempt.record.job for attempt in a.coordinator.attempts.values()}
-    world.delivery = lambda batch: Delivery(back_ms=10, error=transient_error("timed out"), shard_error=True)
-    return world, a, waiting
-
-
-def test_shard_outage_is_reported_for_a_job_that_waits_for_a_worker():
-    world, a, waiting = shard_outage_with_a_waiting_job()
-    world.advance(30_000)
-    (event,) = (event for event in a.events("store_error") if event.job == waiting)
-    assert (event.reason, event.slot_ms) == ("unreachable", START_MS + MINUTE_MS)
-
-
-def test_shard_outage_is_not_reported_for_a_removed_job() -> None:
-    """No store_ok would ever follow."""
-    world, a, waiting = shard_outage_with_a_waiting_job()
-    batch_count = world.batch_count
-    while world.batch_count == batch_count:  # Until the first batch that will fail is in flight.
-        world.advance(1)
-    a.remove(waiting)
-    world.advance(30_000)
-    assert waiting not in {event.job for event in a.events("store_error")}
+from tests.support.harness import START_MS, Delivery, Work, World, spec
+from tests.support.harness.core_scenarios import (
+    ERROR_THEN_OK,
+    fail_requests,
+    hourly,
+    locked,
+    started,
+    store_events,
+    without_catch_up,
+)
 
 
 def test_locked_job_is_retried_without_delaying_other_jobs():
@@ -171,3 +152,33 @@ def test_replaced_job_and_its_earlier_run_report_one_error():
     world.restore()
     world.advance(20_000)
     assert store_events(a) == ERROR_THEN_OK
+
+
+def test_store_is_not_down_while_only_the_claims_of_one_job_fail():
+    world = World()
+    fail_requests(world, locked("held"), lambda request: (request.kind, request.job) == ("claim", "held"))
+    a = world.instance(hourly("held"), hourly("free"))
+    world.advance(300)
+    assert (started(a), a.coordinator.main.is_healthy) == (["free"], True)
+
+
+def test_stored_jobs_run_although_the_only_job_in_code_is_malformed():
+    world = World()
+    fail_requests(world, StoreError("malformed", job="bad"), lambda request: request.job == "bad")
+    world.store.put_job("job", "send", At(from_ms(START_MS)))
+    a = world.instance(without_catch_up("bad"))
+    a.add_handler()
+    world.advance(2_000)
+    assert [event.job for event in a.events("success")] == ["job"]
+
+
+def test_store_is_not_down_if_the_write_of_one_job_lacks_replicas():
+    world = World()
+    a = world.instance(without_catch_up(), without_catch_up("other"))
+    world.advance(1_000)
+    too_few = StoreError("0 instead of 1 replicas", transient=True, unreplicated=True, job="job")
+    world.inject(Delivery(error=too_few, executed=True), "claim", times=1)
+    for name in ("job", "other"):
+        a.run_now(name)
+        world.advance(0)
+    assert a.manual_outcomes == [too_few, "won"]

@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At, Every, overview
-from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._engine.core.io import outbox
 from leaselib._engine.core.jobs import loading
 from leaselib._leases.requests import UpdateJobMetadata
@@ -52,12 +52,12 @@ def test_query_that_fails_because_of_one_job_is_repeated_after_a_delay():
     assert [at_ms - START_MS for at_ms, event in a.emitted if event.name == "start"] == [Timing.request_retry_ms]
 
 
-def test_jobs_are_loaded_as_soon_as_their_shard_is_back():
+def test_jobs_are_loaded_as_soon_as_the_store_is_back():
     world = World()
-    world.inject(Delivery(error=transient_error("node is down"), shard_error=True), "states", times=1)
-    a = world.instance(*map(hourly, "xyz"), shard="node")
+    world.inject(Delivery(error=transient_error("connection reset")), "states", times=1)
+    a = world.instance(*map(hourly, "xyz"))
     world.advance(500)
-    assert (a.events("store_error"), len(world.loads())) == ([], 2)
+    assert ([event.job for event in a.events("store_error")], len(world.loads())) == ([None], 2)
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
@@ -120,8 +120,8 @@ def test_manual_run_hides_no_waiting_slot_after_a_failed_read(manual_ms):
 
 def test_new_schedule_is_found_by_the_periodic_refresh_if_the_audit_log_cannot_be_read():
     world = World()
-    state = InstanceState("a", WorkerCapacity(4), Timing(job_refresh_interval_ms=10_000))
-    a = world.instance(without_catch_up(every=3_600), workers=state)
+    settings = InstanceSettings("a", WorkerCapacity(4), Timing(job_refresh_interval_ms=10_000))
+    a = world.instance(without_catch_up(every=3_600), workers=settings)
     world.advance(1_000)
     fail_requests(world, locked(), lambda request: request.kind == "list_entries")
     world.store.reschedule("job", Every(20))

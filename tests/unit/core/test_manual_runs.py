@@ -1,11 +1,9 @@
 """Claims made by run_now."""
 
-import itertools
-
 import pytest
 
 from leaselib import At
-from leaselib._engine.core import CodeJob, InstanceState, WorkerCapacity
+from leaselib._engine.core import CodeJob
 from leaselib._engine.core.shared_state import MAX_HUNG_HANDLERS
 from leaselib._util.clock import from_ms
 from leaselib.errors import StoreError
@@ -131,19 +129,16 @@ def test_manual_run_on_an_instance_that_was_idle_during_an_outage_supersedes_not
     assert (a.events("lost"), b.events("start", "interrupted")) == ([], [])
 
 
-@pytest.mark.parametrize("shards", [[""], ["x", "y"]])
-def test_concurrent_manual_runs_do_not_wait_for_handlers(shards):
+def test_concurrent_manual_runs_do_not_wait_for_handlers():
     world = World()
     world.work = lambda instance, attempt: Work(600_000)
-    state = InstanceState("a", WorkerCapacity(2))
     jobs = [without_catch_up(f"job{number}") for number in range(4)]
-    instances = [world.instance(*jobs, workers=state, shard=shard) for shard in shards]
+    a = world.instance(*jobs, workers=2)
     world.advance(1_000)
-    for job, instance in zip(jobs, itertools.cycle(instances)):
-        instance.run_now(job.name)
+    for job in jobs:
+        a.run_now(job.name)
     world.advance(0)
-    outcomes = [outcome for instance in instances for outcome in instance.manual_outcomes]
-    assert sorted(outcomes) == ["busy", "busy", "won", "won"]
+    assert sorted(a.manual_outcomes) == ["busy", "busy", "won", "won"]
 
 
 def test_manual_run_that_yields_the_only_worker_to_a_due_slot_is_reported_as_an_overlap():
@@ -237,10 +232,10 @@ def test_manual_run_lets_a_due_one_off_go_first():
 def test_manual_run_follows_a_slot_that_was_left_to_other_instances_and_has_finished_there():
     world = World()
     a = world.instance(without_catch_up())
-    a.coordinator.instance.hung_handlers["job"] = MAX_HUNG_HANDLERS
+    a.coordinator.core.hung_handlers["job"] = MAX_HUNG_HANDLERS
     world.advance(MINUTE_MS + 1_000)
     create_finished_run(world, SLOT_MS)
-    a.coordinator.instance.hung_handlers.clear()
+    a.coordinator.core.hung_handlers.clear()
     a.run_now()
     world.advance(0)
     assert a.manual_outcomes == ["won"]

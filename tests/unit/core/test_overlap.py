@@ -3,7 +3,7 @@
 import pytest
 
 from leaselib import At
-from leaselib._engine.core import InstanceState, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, WorkerCapacity
 from leaselib._util.clock import from_ms
 from tests.support.harness import START_MS, Delivery, Work, World, lost_request, lost_response
 
@@ -19,7 +19,7 @@ class Backlog(World):
         self.delivery = self.record
         for number in range(JOBS):
             self.store.put_job(f"mail:{number}", "send", At(from_ms(START_MS)))
-        self.a = self.instance(workers=InstanceState("a", WorkerCapacity(threads), has_server=has_server))
+        self.a = self.instance(workers=InstanceSettings("a", WorkerCapacity(threads), has_server=has_server))
         self.a.add_handler()
 
     def record(self, batch):

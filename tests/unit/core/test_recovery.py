@@ -130,8 +130,7 @@ def test_malformed_records_stop_only_their_own_job():
     assert [event.job for event in a.events("store_ok")] == ["bad"]
 
 
-def test_shard_that_is_down_at_startup_is_retried():
-    """A sharded store attributes the error to a job."""
+def test_store_that_is_down_at_startup_is_retried_even_if_its_errors_name_a_job():
     world = World()
     world.inject(Delivery(error=StoreError("timed out", transient=True, job="job")))
     a = world.instance(spec(catch_up=0))
@@ -155,18 +154,17 @@ def test_probe_that_fails_for_one_job_is_repeated_with_another():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("shard", "rounds"), [("", 1), ("a node", 10)])
-def test_jobs_are_refreshed_periodically_without_duplicating_retries(shard: str, rounds: int):
+def test_jobs_are_refreshed_periodically_without_duplicating_retries():
     world = World()
-    world.instance(*(spec(f"job{n}", every=86_400, catch_up=0) for n in range(1_000)), shard=shard)
+    world.instance(*(spec(f"job{n}", every=86_400, catch_up=0) for n in range(1_000)))
     world.advance(601_000)
-    assert list(map(len, world.loads())) == [500] * 2 * (1 + rounds)
+    assert list(map(len, world.loads())) == [500] * 2 * 2
     damaged = StoreError("malformed", job="job7")
     world.delivery = lambda batch: Delivery(
         error=damaged, affects=lambda c: c.kind == "states" and "job7" in c.body.jobs
     )
     world.advance(600_000)
-    assert sum("job7" in names for names in world.loads()) <= rounds + 1 + 2 + 600 // 30
+    assert sum("job7" in names for names in world.loads()) <= 1 + 1 + 2 + 600 // 30
 
 
 def test_many_jobs_are_loaded_in_queries_of_bounded_size():

@@ -1,13 +1,10 @@
 """What an instance reports and does when the store refuses its claim."""
 
-import dataclasses
-
-from leaselib import Cron, Every
+from leaselib import Cron
 from leaselib._engine.core.claims.slots import ZONE_MISMATCH
-from leaselib._leases.records import ClaimResponse
 from leaselib._leases.requests import UpdateJobMetadata
 from leaselib._util.clock import from_ms
-from tests.support.harness import START_MS, Delivery, LocalTimes, Work, World, spec
+from tests.support.harness import START_MS, LocalTimes, Work, World, spec
 from tests.support.harness.core_scenarios import (
     LEASE_MS,
     MINUTE_MS,
@@ -71,58 +68,6 @@ def test_claim_refused_as_rescheduled_makes_the_instance_load_the_new_schedule()
     world.advance(MINUTE_MS + 30_000)
     assert [event.slot_ms for event in a.events("start")] == [START_MS, START_MS + 90_000]
     assert a.summary("rescheduled", "skip") == [("rescheduled", None)]
-
-
-class WithJobEpochs(Delivery):
-    """Adds the epoch of the job's own data to claim responses, as a sharded store does."""
-
-    def __init__(self, epochs):
-        super().__init__()
-        object.__setattr__(self, "epochs", epochs)
-
-    def execute(self, store, request):
-        response = super().execute(store, request)
-        if isinstance(response, ClaimResponse):
-            return dataclasses.replace(response, job_epoch=self.epochs[request.job])
-        return response
-
-
-def test_new_job_epoch_in_a_claim_response_stops_only_that_jobs_slot():
-    world = World()
-    epochs = {"job": "1-aa", "other": "2-bb"}
-    world.inject(WithJobEpochs(epochs))
-    a = world.instance(spec(jitter=1), spec("other", jitter=1))
-    world.advance(MINUTE_MS)
-    epochs["job"] = f"{SLOT_MS + 1}-cc"
-    world.advance(1_000)
-    assert [(event.job, event.reason) for event in a.events("store_error")] == [("job", "reset")]
-    assert [event.job for event in a.events("start") if event.slot_ms == SLOT_MS] == ["other"]
-
-
-def test_epoch_of_a_removed_job_is_forgotten():
-    world = World()
-    world.inject(WithJobEpochs({"job": "1-aa", "other": "2-bb"}))
-    a = world.instance(spec(), spec("other"))
-    world.advance(MINUTE_MS)
-    epochs = a.coordinator.health._epochs
-    assert "job" in epochs
-    a.remove("job")
-    world.advance(MINUTE_MS)
-    assert epochs.keys() - {None} == {"other"}
-
-
-def test_new_epoch_of_a_stored_job_is_not_a_data_loss():
-    """A stored job gets a new epoch whenever it expires and is put again."""
-    world = World()
-    epochs = {"job": "1-aa"}
-    world.inject(WithJobEpochs(epochs))
-    a = world.instance()
-    a.add_handler()
-    world.store.put_job("job", "send", Every(10))
-    world.advance(15_000)
-    epochs["job"] = f"{world.now_ms}-bb"
-    world.advance(10_000)
-    assert a.summary("store_error", "success") == [("success", None)] * 2
 
 
 def test_slot_before_a_deleted_run_is_claimed_once_and_then_lost():

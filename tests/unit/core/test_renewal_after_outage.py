@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from leaselib._engine.core import ActiveAttempt, InstanceState, WorkerCapacity
+from leaselib._engine.core import ActiveAttempt
 from tests.support.harness import (
     START_MS,
     Delivery,
@@ -16,7 +16,6 @@ from tests.support.harness import (
     lost_request,
     lost_response,
     spec,
-    transient_error,
 )
 from tests.support.harness.core_scenarios import HEARTBEAT_MS, SLOT_MS
 from tests.support.plugins.tiers import slow_except
@@ -64,41 +63,6 @@ def runs_lost_in_outage(rng: random.Random) -> list[tuple[str, str | None]]:
         world.instances[rng.choice(names)].run_now(jobs[-1].name)
     world.advance(40_000)
     reported = [event for instance in world.instances.values() for event in instance.events("lost", "interrupted")]
-    return [(event.name, event.reason) for event in reported if event.reason != "max_attempts"]
-
-
-def runs_lost_in_shard_outage(rng: random.Random) -> list[tuple[str, str | None]]:
-    """Take one of three shards down for two leases. Return the lost and interrupted events."""
-    world = World()
-    shards = {shard: [random_job(rng, f"{shard}-{number}") for number in range(rng.randint(1, 3))] for shard in "xyz"}
-    work_by_run: dict[tuple[str, int], Work] = {}
-
-    def work(_: Instance, attempt: ActiveAttempt) -> Work:
-        ms = rng.choice([10, 1_000, rng.randrange(200_000), 600_000])
-        return work_by_run.setdefault((attempt.record.job, attempt.record.slot_ms), Work(ms))
-
-    def random_latency(_: SentBatch) -> Delivery:
-        return Delivery(rng.randrange(20), rng.randrange(20))
-
-    world.work = work
-    world.delivery = random_latency
-    for name in "abcd"[: rng.randint(2, 4)]:
-        state = InstanceState(name, WorkerCapacity(rng.choice([2, 4, 8])))
-        for shard, jobs in shards.items():
-            world.instance(*jobs, name=name, share=None, workers=state, shard=shard)
-    world.advance(rng.choice([60_000, 130_000]) + rng.randrange(5_000))
-    if rng.random() < 0.5:
-        world.instances["ax"].run_now("x-0")
-    world.advance(rng.randrange(40_000))
-    gone = Delivery(rng.randrange(20), rng.randrange(20), transient_error("connection refused"), shard_error=True)
-    world.delivery = lambda batch: gone if batch.requests[0].instance.endswith("x") else random_latency(batch)
-    world.advance(2 * max(job.options.lease_ms for job in shards["x"]))
-    world.delivery = random_latency
-    world.advance(rng.randrange(3_000))
-    world.instances["bx"].run_now("x-0")
-    world.advance(40_000)
-    reported = [event for instance in world.instances.values() for event in instance.events("lost", "interrupted")]
-    assert all(event.job for instance in world.instances.values() for event in instance.events("store_error"))
     return [(event.name, event.reason) for event in reported if event.reason != "max_attempts"]
 
 
@@ -306,9 +270,3 @@ def test_slot_after_an_outage_awaits_the_outcome_only_of_a_live_run_in_its_way(o
 @pytest.mark.parametrize("seed", slow_except(range(60), 0))
 def test_random_outages_cost_no_healthy_runner_its_run(seed):
     assert runs_lost_in_outage(random.Random(seed)) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(60))
-def test_random_shard_outages_cost_no_healthy_runner_its_run(seed):
-    assert runs_lost_in_shard_outage(random.Random(seed)) == []

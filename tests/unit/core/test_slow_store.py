@@ -59,7 +59,7 @@ def test_crashed_stored_job_is_taken_over_although_no_search_finishes_beside_a_c
     world, runner, backup = stored_run_and_backup()
     world.work = lambda instance, attempt: Work(10)
     backup.add(spec("tick", every=5, overlap="allow"))
-    batch_ms, search_ms = 8_000, 14_000  # At 2 seconds per reply, these need several round trips on a sharded store.
+    batch_ms, search_ms = 8_000, 14_000  # At 2 seconds per reply, these need several round trips.
 
     def is_search(request):
         return request.kind == "find_jobs"

@@ -171,10 +171,10 @@ def test_waiting_run_is_not_postponed_if_the_clock_of_the_store_is_set_back(worl
 
 def test_run_waits_until_a_hung_handler_returns(world):
     a = world.instance(on_start())
-    a.coordinator.instance.hung_handlers["job"] = MAX_HUNG_HANDLERS
+    a.coordinator.core.hung_handlers["job"] = MAX_HUNG_HANDLERS
     world.advance(3 * RECHECK_MS)
     assert world.sent("claim") == []
-    a.coordinator.instance.hung_handlers.clear()
+    a.coordinator.core.hung_handlers.clear()
     world.advance(2 * RECHECK_MS)
     assert a.summary() == [("start", "manual"), ("success", None)]
 

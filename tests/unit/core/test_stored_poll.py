@@ -1,4 +1,4 @@
-"""The polls for stored jobs, when they span pages, shards, a stop or a change of the clock."""
+"""The polls for stored jobs, when they span pages, a stop or a change of the clock."""
 
 import pytest
 
@@ -64,9 +64,9 @@ def test_backlog_is_not_scanned_again_after_a_stop():
     assert due_pages(world) == []
 
 
-def test_backlog_is_not_scanned_again_while_the_shards_of_its_jobs_are_looked_up():
+def test_backlog_is_not_scanned_again_while_its_jobs_are_loaded_and_wait():
     world = world_with_due_jobs(20)
-    worker(world, workers=1, shard="node")
+    worker(world, workers=1)
     world.advance(100)
     assert (len(due_pages(world)), len(loaded(world))) == (1, due_scan.MIN_WAITING_PER_WORKER)
 
@@ -124,7 +124,7 @@ def test_page_of_an_earlier_pass_does_not_end_the_pass_after_a_second_step_of_th
     world.store.put_job("job", "send", Every(60))
     a = worker(world)
     world.advance(100)
-    setback_pass = SetbackPass(a.coordinator.instance)
+    setback_pass = SetbackPass(a.coordinator.core)
     setback_pass.begin(START_MS + 5 * MINUTE_MS)
     a.decide(lambda _: setback_pass.step())
     setback_pass.begin(START_MS)
@@ -140,8 +140,8 @@ def test_rescan_that_is_due_during_a_scan_follows_it(monkeypatch):
     a = world.instance()
     world.advance(100)
     for name in ("job0", "job1"):
-        a.coordinator.instance.load_backoffs.add(name, a.boot_ms)
-    scan = due_scan.DueScan(a.coordinator.instance, "send")
+        a.coordinator.core.load_backoffs.add(name, a.boot_ms)
+    scan = due_scan.DueScan(a.coordinator.core, "send")
     a.decide(scan.start_round)
     scan.start_round(a.boot_ms + due_scan.RESCAN_INTERVAL_MS)
     world.advance(due_scan.RESCAN_INTERVAL_MS)

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from leaselib import At, Every, Scheduler
-from leaselib._engine.core import InstanceState, Timing, WorkerCapacity
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._engine.core.io import tallies
 from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._leases.formats.entries import EntryKind
@@ -21,7 +21,7 @@ RARE_POLLS = Timing(poll_interval_ms=MINUTE_MS).with_poll_interval(MINUTE_MS)
 
 
 def worker(world, name="a", timing=RARE_POLLS, heartbeat=60, lease=300, **options):
-    instance = world.instance(name=name, workers=InstanceState(name, WorkerCapacity(4), timing))
+    instance = world.instance(name=name, workers=InstanceSettings(name, WorkerCapacity(4), timing))
     instance.add_handler(heartbeat=heartbeat, lease=lease, **options)
     return instance
 

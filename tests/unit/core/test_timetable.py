@@ -71,9 +71,9 @@ def test_claim_lateness_is_recorded_except_for_catch_ups():
     world.advance(40_000)
     a = world.instance(spec(jitter=2), share=0.5)
     world.advance(10_000)
-    assert (a.summary("start"), a.coordinator.instance.last_claim_late_s) == ([("start", "catch-up")], None)
+    assert (a.summary("start"), a.coordinator.core.last_claim_late_s) == ([("start", "catch-up")], None)
     world.advance(12_000)
-    assert a.coordinator.instance.last_claim_late_s == 1
+    assert a.coordinator.core.last_claim_late_s == 1
 
 
 @pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def test_removed_jobs_do_not_accumulate_in_the_timetable():
         a.add(spec(f"job{number}", every=86_400, catch_up=0))
         world.advance(1)
         a.remove(f"job{number}")
-    assert len(a.coordinator._core.timetable) <= 2
+    assert len(a.coordinator.core.timetable) <= 2
     world.advance(60_000)
     assert [event.job for event in a.events("success")] == ["job"]
 

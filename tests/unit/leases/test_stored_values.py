@@ -64,7 +64,7 @@ def test_epoch_must_be_well_formed_unless_the_store_is_unused():
     with pytest.raises(StoreError, match="epoch is invalid"):
         Pong(from_ms(NOW), "?")
     with pytest.raises(StoreError, match="epoch is invalid"):
-        ClaimResponse("won", "token", NOW, "1-abc", job_epoch="?")
+        ClaimResponse("won", "token", NOW, "?")
 
 
 def test_status_omits_a_repaired_skip_and_a_reset_schedule():

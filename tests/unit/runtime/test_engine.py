@@ -1,4 +1,4 @@
-"""What the engine does on behalf of the core: events, log records, shard lookups, the overdue scan and stop()."""
+"""What the engine does on behalf of the core: events, log records, the overdue scan and stop()."""
 
 import logging
 import re
@@ -28,16 +28,14 @@ class OffsetClock(SystemClock):
         return super().wall_ms() + self.offset_ms
 
 
-class ShardedStore(MemoryStore):
-    """Puts each job on its own shard, unless `lookup_error` is set."""
+class FailingStore(MemoryStore):
+    """Fails every request while `error` is set."""
 
-    sharded = True
-    lookup_error = None
+    error = None
 
-    def shards(self, jobs, timeout):
-        if self.lookup_error is not None:
-            raise self.lookup_error
-        return [f"shard of {job:s}" for job in jobs]
+    def execute(self, requests, timeout):
+        error = self.error
+        return super().execute(requests, timeout) if error is None else [error] * len(requests)
 
 
 def test_event_identifies_its_attempt_and_uses_the_store_clock():
@@ -78,22 +76,22 @@ def test_error_of_the_core_is_counted_and_logged_with_its_exception(caplog):
     assert (record.getMessage(), record.exc_info[1]) == ("Cannot process 100%s.", error)
 
 
-def test_stored_job_runs_on_a_sharded_store_without_jobs_in_code():
-    with started(ShardedStore()) as app:
+def test_stored_job_runs_on_an_instance_without_jobs_in_code():
+    with started() as app:
         app.scheduler.put_job("mail:1", "send", At(app.scheduler.store.now()))
         app.scheduler.handler("send")(lambda: None)
         assert app.wait("success").job == "mail:1"
         assert app.scheduler.health().internal_errors == 0
 
 
-def test_failed_shard_lookup_is_reported_and_run_now_may_be_retried():
-    store = ShardedStore()
-    store.lookup_error = StoreError("cluster is down", transient=False)
+def test_outage_at_the_start_is_reported_and_run_now_may_be_retried():
+    store = FailingStore()
+    store.error = StoreError("store is down", transient=True)
     with started(store) as app:
-        with pytest.raises(StoreError, match=r"Could not start job 'job': .*cluster is down") as raised:
+        with pytest.raises(StoreError, match=r"Could not start job 'job': .*store is down") as raised:
             app.run(lambda: None)
         assert raised.value.transient is True
-        assert "cluster is down" in app.wait("store_error").error
+        assert "store is down" in app.wait("store_error").error
 
 
 @pytest.mark.parametrize(("started_elsewhere", "outcome", "skips"), [(True, "won", []), (False, "busy", ["busy"])])
@@ -203,53 +201,22 @@ def test_second_stop_waits_for_the_first_and_returns_its_result():
     assert results == [True]
 
 
-def test_job_that_is_removed_before_its_shard_is_known_never_runs():
-    store = ShardedStore()
-    store.lookup_error = StoreError("no route to the cluster", transient=True)
+def test_job_that_is_removed_before_the_first_response_never_runs():
+    store = FailingStore()
+    store.error = StoreError("no route to the store", transient=True)
     with started(store) as app:
         for name in ("removed", "kept"):
             app.scheduler.add(lambda: None, Every(0.02), name=name)
         app.wait("store_error")
         app.scheduler.remove("removed")
-        store.lookup_error = None
+        store.error = None
         app.wait("success", count=6)
     assert {event.job for event in app.named("start")} == {"kept"}
 
 
-class SlowLookupStore(ShardedStore):
-    """Answers no lookup until `answer` is set."""
-
-    def __init__(self):
-        super().__init__()
-        self.is_asked, self.answer = threading.Event(), threading.Event()
-
-    def shards(self, jobs, timeout):
-        self.is_asked.set()
-        assert self.answer.wait(WAIT_S)
-        return super().shards(jobs, timeout)
-
-
-def test_job_whose_lookup_is_slow_cannot_run_now_and_can_be_removed():
-    store = SlowLookupStore()
-    with started(store, settings={"run_now_ms": 1}) as app:
-        with pytest.raises(StoreError, match="The store has not responded yet"):
-            app.run(lambda: None)
-        assert store.is_asked.wait(WAIT_S)
-        app.scheduler.remove("job")
-        app.scheduler.add(lambda: None, RARELY, name="other")
-        store.answer.set()
-        until(lambda: app.engine.shards)
-        assert list(app.engine.shards) == ["shard of other"]
-        assert app.scheduler.health().internal_errors == 0
-
-
-def test_stopped_engine_queues_no_lookup():
-    with started(ShardedStore()) as app:
-        app.scheduler.stop()
-        with app.engine.lock:
-            app.engine.route_stored_job("mail:1")
-        with pytest.raises(ConfigurationError, match="was removed"):
-            app.engine.run_now("mail:1", forward=pytest.fail)
+def test_job_that_the_engine_does_not_have_cannot_run_now():
+    with started() as app, pytest.raises(ConfigurationError, match="was removed"):
+        app.engine.run_now("mail:1", forward=pytest.fail)
 
 
 def test_stopped_instance_asks_no_other_to_start_a_run():

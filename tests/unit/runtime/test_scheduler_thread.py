@@ -126,8 +126,7 @@ def test_request_within_its_timeout_is_not_a_stall():
     created_ms = SYSTEM.boot_ms()
     with started(store, settings={"stall_ms": 0}) as app:
         assert store.is_blocking.wait(WAIT_S)
-        (shard,) = app.engine.shards.values()
-        assert not shard.is_stalled(created_ms + 1)
+        assert not app.engine.scheduler_thread.is_stalled(created_ms + 1)
 
 
 def test_health_counts_the_batches_and_their_duration(skip_time):

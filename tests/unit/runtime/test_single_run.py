@@ -10,13 +10,6 @@ from leaselib._leases.records import JobState
 from tests.support.schedulers.runtime import RARELY
 
 
-class ShardedStore(MemoryStore):
-    sharded = True
-
-    def shards(self, jobs, timeout):
-        return ["one"] * len(jobs)
-
-
 def single_run_engine(store, work):
     scheduler = Scheduler(store)
     scheduler.add(lambda: work(), RARELY, name="job")
@@ -24,9 +17,9 @@ def single_run_engine(store, work):
     return SingleRunEngine(store, "command", application, load_job(application, JobState("job")))
 
 
-def test_job_runs_on_a_sharded_store():
+def test_job_runs_without_being_added():
     work = mock.Mock(return_value=None)
-    engine = single_run_engine(ShardedStore(), work)
+    engine = single_run_engine(MemoryStore(), work)
     try:
         assert engine.run_now("job", forward=pytest.fail) == "won"
         engine.execute(engine.attempt)

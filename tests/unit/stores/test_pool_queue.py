@@ -26,8 +26,12 @@ def write(job):
     return Purge(job, force=False)
 
 
+def label(request):
+    return "ping" if isinstance(request, Ping) else request.job
+
+
 class Server:
-    """A pool with one connection. Each batch lasts until the test answers it, and a response is its job's name."""
+    """A pool with one connection. Each batch lasts until the test answers it, and a response is its request's label."""
 
     def __init__(self, threads):
         self.pool = ConnectionPool(max_connections=1)
@@ -57,7 +61,7 @@ class Server:
 
     def execute(self, requests, timeout):
         answers = queue.SimpleQueue()
-        self._batches.put(([request.job for request in requests], answers))
+        self._batches.put((list(map(label, requests)), answers))
         answer = answers.get(timeout=PATIENCE_S)
         if isinstance(answer, BaseException):
             raise answer
@@ -88,19 +92,19 @@ def test_busy_thread_does_not_overtake_those_that_wait(server):
 
 def test_waiting_reads_share_a_round_trip_and_each_gets_its_own_responses(server):
     free = server.occupy()
-    calls = [server.enqueue(read("a")), server.enqueue(read("b"), Ping(job="c")), server.enqueue(read("d"))]
+    calls = [server.enqueue(read("a")), server.enqueue(read("b"), Ping()), server.enqueue(read("d"))]
     free()
-    server.receive("a", "b", "c", "d")()
-    assert [call.result() for call in calls] == [["a"], ["b", "c"], ["d"]]
+    server.receive("a", "b", "ping", "d")()
+    assert [call.result() for call in calls] == [["a"], ["b", "ping"], ["d"]]
 
 
-@pytest.mark.parametrize("requests", [[write("w")], [Ping(write=True, job="w")], [read("w"), write("w")]])
+@pytest.mark.parametrize("requests", [[write("w")], [Ping(write=True)], [read("w"), write("w")]])
 def test_batch_that_writes_is_always_sent_alone(server, requests):
     free = server.occupy()
     for batch in (requests, [read("a")], requests, [read("b")]):
         server.enqueue(*batch)
     free()
-    alone = ["w"] * len(requests)
+    alone = list(map(label, requests))
     for jobs in (alone, ["a", "b"], alone):
         server.receive(*jobs)()
 

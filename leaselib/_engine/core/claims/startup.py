@@ -119,7 +119,7 @@ class StartupRuns:
         due = self._collect_due_runs(now_ms)
         with_slot = [run for run in due if run.slot_ms is not None]
         without_slot = [run for run in due if run.slot_ms is None]
-        capacity = core.instance.capacity
+        capacity = core.capacity
         if with_slot and not capacity.free:
             # No thread is free, so the claims from this check may wait until they expire. Postpone the next check.
             self._next_check_ms = now_ms + RECHECK_MS

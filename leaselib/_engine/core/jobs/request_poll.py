@@ -1,7 +1,7 @@
 """Polls for the jobs that have run requests."""
 
 from leaselib._engine.core.polls import InstancePoll
-from leaselib._engine.core.shared_state import InstanceState
+from leaselib._engine.core.shared_state import CoreState
 from leaselib._leases.requests import FindJobs, FoundJobs
 
 PAGE_SIZE = 500
@@ -17,8 +17,8 @@ class RunRequestPoll(InstancePoll[FoundJobs]):
 
     purpose = "look for run requests"
 
-    def __init__(self, instance: InstanceState, interval_ms: int) -> None:
-        super().__init__(instance, interval_ms)
+    def __init__(self, core: CoreState, interval_ms: int) -> None:
+        super().__init__(core, interval_ms)
         self._offset = 0
         self._is_long_queue = False
 
@@ -27,7 +27,7 @@ class RunRequestPoll(InstancePoll[FoundJobs]):
 
         Normally, `fleet.actions` starts a round of this poll with each of its own, so that both share a batch.
         """
-        has_room = self._is_long_queue and self._instance.capacity.free
+        has_room = self._is_long_queue and self._core.capacity.free
         return IDLE_PAGE_DELAY_MS if has_room else 2 * self._interval_ms
 
     def build(self, now_ms: int) -> FindJobs | None:
@@ -39,7 +39,7 @@ class RunRequestPoll(InstancePoll[FoundJobs]):
         self._offset = self._offset + PAGE_SIZE if is_full else 0
         self.schedule_next(now_ms)
         for _, name in response.jobs:
-            job = self._instance.find_job(name)
+            job = self._core.jobs.get(name)
             has_claims = job is not None and bool(job.run_requests)
             if has_claims and self._is_long_queue:
                 continue  # The pages of a long queue follow each other quickly, so load only the jobs without claims.

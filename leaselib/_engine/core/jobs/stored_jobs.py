@@ -61,7 +61,7 @@ class LoadedStoredJob(PlannedJob):
         return kinds.of_stored_job(handler_kind, lambda: bool(StoredDefinition.decode(self.definition).kwargs))
 
     def handler_pause(self, core: CoreState) -> Pause | None:
-        return core.instance.handler_pauses.of_job(self.source, self.name)
+        return core.handler_pauses.of_job(self.source, self.name)
 
     def recorded_schedule(self, state: JobState) -> Schedule | None:
         return self.schedule if self.version is not None and self.version == state.facts.version else None
@@ -117,7 +117,7 @@ class LoadedStoredJob(PlannedJob):
 
     def account(self, core: CoreState, state: JobState, store_ms: int) -> Account:
         facts = state.facts
-        pauses = core.instance.handler_pauses
+        pauses = core.handler_pauses
         may_start = self.version is not None and not self.is_paused(core, state, store_ms)
         unsettled_ms = self._startable_slot_ms(state, facts.due_ms, store_ms) if may_start else None
         paused = paused_periods(facts, pauses.own.get(self.source), self.schedule, store_ms, self.options.max_jitter_ms)
@@ -174,10 +174,10 @@ class LoadedStoredJob(PlannedJob):
         return slot_ms
 
     def watching_since_ms(self, core: CoreState, store_ms: int) -> int:
-        return core.instance.attendance.watching_since_ms(self.source, store_ms)
+        return core.attendance.watching_since_ms(self.source, store_ms)
 
     def attended_since_ms(self, core: CoreState, state: JobState, store_ms: int) -> int:
-        return core.instance.attendance.of_handler(self.source, store_ms)
+        return core.attendance.of_handler(self.source, store_ms)
 
     def corrected_due_ms(self, state: JobState, plan: Plan) -> int | None:
         if plan.start is None or plan.start.slot_ms == state.facts.due_ms:

@@ -10,7 +10,7 @@ A *scan* loads about as many due jobs of one handler as can start soon. If more 
 """
 
 from leaselib._engine.core.polls import InstancePoll
-from leaselib._engine.core.shared_state import InstanceState
+from leaselib._engine.core.shared_state import CoreState
 from leaselib._engine.core.state.job import LoadedJob
 from leaselib._engine.core.stored_poll.due_jobs import DueJobs
 from leaselib._engine.core.stored_poll.pause_reading import read_handler_pauses
@@ -31,15 +31,15 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     purpose = "look for stored jobs to take over"
 
-    def __init__(self, instance: InstanceState) -> None:
-        super().__init__(instance, instance.timing.stored_poll_interval_ms)
-        self._due = DueJobs(instance)
-        self._running = RunningJobs(instance)
-        self._abandoned = AbandonedJobs(instance)
-        self._setback_pass = SetbackPass(instance)
+    def __init__(self, core: CoreState) -> None:
+        super().__init__(core, core.timing.stored_poll_interval_ms)
+        self._due = DueJobs(core)
+        self._running = RunningJobs(core)
+        self._abandoned = AbandonedJobs(core)
+        self._setback_pass = SetbackPass(core)
         self._started_late = False
-        instance.on_stored_jobs_changed = self.bring_forward
-        instance.on_setback = self._setback_pass.begin
+        core.on_stored_jobs_changed = self.bring_forward
+        core.on_setback = self._setback_pass.begin
 
     # When a round starts
 
@@ -58,17 +58,17 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
 
     def _round_ms(self) -> int:
         """Return the time between rounds: the poll interval, or the shortest heartbeat of any job or handler."""
-        return min([self._interval_ms, *(handler.options.heartbeat_ms for handler in self._instance.handlers.values())])
+        return min([self._interval_ms, *(handler.options.heartbeat_ms for handler in self._core.handlers.values())])
 
     def due_ms(self, now_ms: int) -> int | None:
-        if not self._instance.handlers:
+        if not self._core.handlers:
             return None
-        return now_ms if self._due.scans_to_continue(now_ms) else super().due_ms(now_ms)
+        return now_ms if self._due.scans_to_continue() else super().due_ms(now_ms)
 
     def tick(self, now_ms: int) -> None:
-        if self._instance.handlers:
+        if self._core.handlers:
             super().tick(now_ms)
-            for scan in self._due.scans_to_continue(now_ms):
+            for scan in self._due.scans_to_continue():
                 scan.scan(now_ms)
 
     # What a round asks
@@ -79,7 +79,7 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._due.start_round(now_ms)
         # Read the pauses after the due jobs. In the other order, a handler could be paused and a job stored between the
         # two reads, and that job would start despite the pause.
-        read_handler_pauses(self._instance)
+        read_handler_pauses(self._core)
         if self._may_have_missed_running_jobs():
             self._running.read()
         self._setback_pass.step()
@@ -105,5 +105,5 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
             return
         # Either the store is slow, or this process was suspended, perhaps with the runners on its machine. Those
         # runners may be alive, so give them one heartbeat to renew their leases before a takeover.
-        heartbeat_ms = min(handler.options.heartbeat_ms for handler in self._instance.handlers.values())
+        heartbeat_ms = min(handler.options.heartbeat_ms for handler in self._core.handlers.values())
         self._abandoned.load_if_still_dead(response, heartbeat_ms, now_ms)

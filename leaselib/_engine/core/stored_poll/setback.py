@@ -8,7 +8,7 @@ one page per poll.
 from functools import partial
 
 from leaselib._engine.core.io.outbox import Query
-from leaselib._engine.core.shared_state import InstanceState
+from leaselib._engine.core.shared_state import CoreState
 from leaselib._engine.core.stored_poll.due_scan import Cursor
 from leaselib._leases.requests import FindJobs, FoundJobs, IndexedJob
 
@@ -18,21 +18,21 @@ PAGE_SIZE = 200
 class SetbackPass:
     """A pass over the `due` index of each handler."""
 
-    def __init__(self, instance: InstanceState) -> None:
-        self._instance = instance
+    def __init__(self, core: CoreState) -> None:
+        self._core = core
         self._queries: list[FindJobs] = []  # The next page for each handler that is not finished.
         self._loaded: tuple[IndexedJob, ...] = ()
 
     def begin(self, store_ms: int) -> None:
         """Begin a pass over all jobs that are not due yet."""
-        self._queries = [FindJobs("due", name, min_ms=store_ms, limit=PAGE_SIZE) for name in self._instance.handlers]
+        self._queries = [FindJobs("due", name, min_ms=store_ms, limit=PAGE_SIZE) for name in self._core.handlers]
         self._loaded = ()
 
     def step(self) -> None:
         """Request the next page of the pass in progress."""
         if self._queries:
             query = self._queries[0]
-            self._instance.core.outbox.send(Query(query, partial(self._on_page, query)))
+            self._core.outbox.send(Query(query, partial(self._on_page, query)))
 
     def _on_page(self, query: FindJobs, found: FoundJobs, now_ms: int) -> None:
         if self._queries[:1] != [query]:
@@ -41,8 +41,8 @@ class SetbackPass:
         new_jobs = [job for job in found.jobs if job not in self._loaded]
         self._loaded = found.jobs
         for _, name in new_jobs:
-            self._instance.unread_after_setback.add(name)
-            self._instance.core.load_job(name)
+            self._core.unread_after_setback.add(name)
+            self._core.load_job(name)
         if new_jobs:
             return
         if len(found.jobs) < PAGE_SIZE:

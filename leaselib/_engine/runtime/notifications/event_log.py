@@ -9,7 +9,7 @@ from collections import Counter
 from datetime import datetime, timedelta
 from functools import cache
 
-from leaselib._engine.core import InstanceState
+from leaselib._engine.core import CoreState
 from leaselib._engine.runtime.notifications.overdue_summary import OverdueSummary
 from leaselib._jobs.definitions.slots import has_slot_after
 from leaselib._jobs.missing.kinds import WorkKind
@@ -51,14 +51,14 @@ def is_logged(name: str, reason: str | None, error: str | None) -> bool:
     return _logger_for(name).isEnabledFor(_level_for(name, reason, error is not None))
 
 
-def work_kind_for(event: Event, instance: InstanceState) -> WorkKind:
+def work_kind_for(event: Event, core: CoreState) -> WorkKind:
     """Return whether each lost slot needs its own rerun ("each-slot"), or the job's next success makes up for it.
 
     That decides the advice in the log. Call this when the event is emitted, because stored jobs are soon unloaded.
     """
     if not _is_loss(event.name, event.reason):
         return "each-slot"  # Other events get no such advice, so any kind will do.
-    job = instance.find_job(str(event.job))
+    job = core.jobs.get(str(event.job))
     if job is None or not has_slot_after(job.schedule, event.at):  # A one-off, for example, has no next run.
         return "each-slot"
     return job.work_kind

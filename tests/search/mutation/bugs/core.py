@@ -167,7 +167,7 @@ def claims_continue_after_stop(original, coordinator, now_ms):
 
 @wrapper("_engine.core.io.store_health:StoreHealth.record_failure", SeededCore("S29", has_fault("outage")))
 def every_failure_is_reported(original, health, *args, **kwargs):
-    health.outage_reported = False
+    health.failing_since_ms = None
     original(health, *args, **kwargs)
 
 
@@ -209,7 +209,7 @@ def late_one_off_is_given_up(original, schedule, options, account, situation):
 
 @wrapper("_engine.core.stored_poll.due_scan:DueScan._on_page", Workday("L18"))
 def jobs_that_are_past_due_are_not_loaded(original, scan, cursor, room, limit, found, now_ms):
-    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._instance.poll_core.store_ms(now_ms))
+    upcoming = tuple(job for job in found.jobs if job.time_ms > scan._core.store_ms(now_ms))
     original(scan, cursor, room, limit, found._replace(jobs=upcoming), now_ms)
 
 

@@ -23,13 +23,6 @@ edit(
     "pass",
     FailingTest("unit/runtime/test_heartbeats.py::test_standby_thread_enforces_deadlines_while_a_heartbeat_hangs"),
 )
-edit(
-    "job_without_a_shard_is_not_removed",
-    "_engine.runtime.engine:Engine.remove_job",
-    "self._lookup.unassigned.pop(name, None)",
-    "pass",
-    FailingTest("unit/runtime/test_engine.py::test_job_that_is_removed_before_its_shard_is_known_never_runs"),
-)
 
 
 @wrapper("_engine.runtime.engine:Engine.stop", Scenario("L7", process_scenarios.stop_one_instance))

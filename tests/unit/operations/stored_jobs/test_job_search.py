@@ -22,7 +22,7 @@ def test_running_job_is_not_waiting_even_if_it_has_a_further_slot(scripted):
 
 
 @pytest.mark.parametrize("state", ["failed", "running"])
-def test_failed_and_running_jobs_are_found_while_the_shard_of_another_job_is_down(scripted, state):
+def test_failed_and_running_jobs_are_found_while_another_job_cannot_be_read(scripted, state):
     for name in ("job", "other"):
         scripted.put(name, At(START))
     stored_runs.run(scripted.store, "job", state)

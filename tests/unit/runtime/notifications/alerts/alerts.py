@@ -2,7 +2,6 @@
 
 from leaselib._engine.core.fleet.election import OverdueScanElection
 from leaselib._engine.core.fleet.presence import Presence
-from tests.support.waiting import until
 
 
 def look_for_unsent_alerts(scheduler):
@@ -16,8 +15,7 @@ def report_presence(scheduler):
 
 def _bring_forward(scheduler, kind):
     engine = scheduler._internals.launcher.runtime
-    until(lambda: engine._instance.polls, "the polls")  # On Redis Cluster, they begin once a job has found its node.
     with engine.lock:
-        (poll,) = (poll for poll in engine._instance.polls if isinstance(poll, kind))
+        (poll,) = (poll for poll in engine._core.polls if isinstance(poll, kind))
         poll.bring_forward()
         engine._wake_threads()
