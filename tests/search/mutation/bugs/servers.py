@@ -55,8 +55,8 @@ edit(
 edit(
     "lua_heartbeat_leaves_the_lease_index",
     "lua",
-    "index_run(runs_key, field, run)\n  call('HSET', runs_key, field, text)",
-    "if is_shortened then index_run(runs_key, field, run) end\n  call('HSET', runs_key, field, text)",
+    "index_run(runs_key, field, run)\n  end\n  call('HSET', runs_key, field, text)",
+    "if is_shortened then index_run(runs_key, field, run) end\n  end\n  call('HSET', runs_key, field, text)",
     LeaseRules("redis"),
 )
 edit(
