@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 from flask import Flask
 
-from leaselib import At, Scheduler
+from leaselib import At, Scheduler, open_store
 from leaselib._engine.runtime.hint_thread import HintThread
 from leaselib._leases.formats.hints import Hint, decode_hints
 from leaselib.stores import _hints
@@ -46,18 +46,39 @@ FOREIGN_TEXTS = [
 ]
 
 
-@pytest.fixture(params=["redis", "postgres"])
+@pytest.fixture(scope="module")
+def cluster():
+    with redis_servers.RedisCluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=["redis", pytest.param("cluster", marks=pytest.mark.slow), "postgres"])
 def url(request, tmp_path):
     if request.param == "postgres":
         with postgres_servers.place(tmp_path) as url:
             yield url
+    elif request.param == "cluster":
+        cluster = request.getfixturevalue("cluster")
+        cluster.reset()
+        with open_store(cluster.url()) as store:
+            store.ping()  # The first use of a namespace takes further connections.
+        yield cluster.url()
     else:
         with redis_servers.RedisServer() as server:
             yield server.url()
 
 
 @pytest.fixture
-def proxy(url):
+def proxy(request, url):
+    """A proxy for the server that holds the namespace."""
+    if "+cluster" in url:
+        cluster = request.getfixturevalue("cluster")
+        own = cluster.node_of()
+        with redis_servers.node_proxies(node.port for node in cluster.nodes) as proxies:
+            proxy = proxies[own.port]
+            proxy.url = f"redis+cluster://127.0.0.1:{proxies[cluster.other_node(own).port].port}"
+            yield proxy
+        return
     with Proxy((urlsplit(url).hostname, urlsplit(url).port)) as proxy:
         proxy.url = url.replace(f"{proxy.target[0]}:{proxy.target[1]}", f"127.0.0.1:{proxy.port}")
         yield proxy

@@ -22,7 +22,7 @@ from tests.support.harness import Work, World, spec
 from tests.support.schedulers.runtime import started, thread_names
 from tests.support.servers.postgres_servers import postgres_server
 from tests.support.servers.proxy import Proxy
-from tests.support.servers.redis_servers import RedisServer, replica_of, wait_for_sync
+from tests.support.servers.redis_servers import RedisCluster, RedisServer, replica_of, wait_for_sync
 from tests.support.waiting import until
 
 system = pytest.mark.system
@@ -48,6 +48,25 @@ def killed_redis(folder):
 
         with closing(server.client()) as client:
             yield server.url(), client.save, restart
+
+
+@contextmanager
+def cluster_failover(folder):
+    with RedisCluster() as cluster:
+        primary = cluster.node_of()
+        replica = cluster.add_replica(primary)
+
+        def stop_replication():
+            cluster.wait_for_replica(primary, replica)
+            with closing(primary.client()) as client:
+                client.execute_command("ACL SETUSER default -psync -sync")
+                client.client_kill_filter(_type="replica")
+
+        def fail_over():
+            primary.kill()
+            cluster.promote(replica, primary)
+
+        yield cluster.url(), stop_replication, fail_over
 
 
 @contextmanager
@@ -121,6 +140,8 @@ class Site:
         (replaced_sqlite_file, True),
         (killed_redis, False),
         (killed_redis, True),
+        (cluster_failover, False),
+        (cluster_failover, True),
         (pg_restore, False),
         (pg_restore, True),
     ],

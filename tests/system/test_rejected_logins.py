@@ -16,12 +16,11 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 OPTIONS = {"lease": 14, "heartbeat": 1}
 """The lease ends before an instance without a run would try to log in again."""
 REJECTED_LOGINS = 6
-REJECTED_CLUSTER_LOGINS = 100
-"""Each shard and each poll tries every node, so a cluster sees more logins in the same few seconds."""
 
 
 class RedisLogins:
-    def __init__(self, server, admins):
+    def __init__(self, server, admins, counting_admin):
+        self._counting_admin = counting_admin
         self._admins = admins
         self._on_each_node("ACL SETUSER app on >secret ~* +@all")
         self.url = server.url().replace("//", "//app:secret@")
@@ -34,7 +33,7 @@ class RedisLogins:
         self._on_each_node("ACL SETUSER app on")
 
     def rejected_count(self):
-        return sum(int(entry["count"]) for admin in self._admins for entry in admin.acl_log())
+        return sum(int(entry["count"]) for entry in self._counting_admin.acl_log())
 
     def _on_each_node(self, command):
         for admin in self._admins:
@@ -61,13 +60,15 @@ class PostgresLogins:
 @contextmanager
 def redis_logins():
     with RedisServer() as server, closing(server.client()) as admin:
-        yield RedisLogins(server, [admin])
+        yield RedisLogins(server, [admin], admin)
 
 
 @contextmanager
 def cluster_logins():
     with RedisCluster() as cluster, ExitStack() as stack:
-        yield RedisLogins(cluster, [stack.enter_context(closing(node.client())) for node in cluster.nodes])
+        admins = {node: stack.enter_context(closing(node.client())) for node in cluster.nodes}
+        # Each try asks every node for the slot map, so the count of one node is the number of tries.
+        yield RedisLogins(cluster, admins.values(), admins[cluster.node_of()])
 
 
 @contextmanager
@@ -76,7 +77,12 @@ def postgres_logins():
         yield PostgresLogins(server)
 
 
-@pytest.mark.parametrize("start_server", [redis_logins, postgres_logins], ids=["redis", "postgres"])
+on_each_server = pytest.mark.parametrize(
+    "start_server", [redis_logins, cluster_logins, postgres_logins], ids=["redis", "cluster", "postgres"]
+)
+
+
+@on_each_server
 def test_run_survives_rejected_logins_and_its_success_is_stored(start_server):
     may_return = threading.Event()
     with start_server() as logins:
@@ -103,7 +109,7 @@ def test_run_survives_rejected_logins_and_its_success_is_stored(start_server):
     assert [len(recorder.events(name)) for name in ("start", "lost", "store_error")] == [1, 0, 1]
 
 
-@pytest.mark.parametrize("start_server", [redis_logins, postgres_logins], ids=["redis", "postgres"])
+@on_each_server
 def test_one_off_that_fails_during_rejected_logins_gets_its_next_try(start_server):
     may_fail, tries = threading.Event(), []
     with start_server() as logins:
@@ -132,32 +138,3 @@ def test_one_off_that_fails_during_rejected_logins_gets_its_next_try(start_serve
         "OSError: The mail server is down. (another try follows)"
     ]
     assert len(tries) == 2
-
-
-def test_one_offs_on_every_shard_get_their_next_try_after_rejected_logins():
-    may_fail, failed, sent = threading.Event(), set(), []
-    orders = list(range(12))
-    with cluster_logins() as logins:
-        scheduler = Scheduler(logins.url, max_workers=2 * len(orders))
-
-        @scheduler.handler
-        def send(ctx, order):
-            with ctx.retry_later(on=OSError, delay=1):
-                if order not in failed:
-                    failed.add(order)
-                    may_fail.wait(60)
-                    raise OSError("The mail server is down.")
-                sent.append(order)
-
-        for order in orders:
-            scheduler.enqueue(send, kwargs={"order": order}, jitter=0)
-        with closing(scheduler.store), scheduler:
-            try:
-                until(lambda: len(failed) == len(orders), "the first tries to start")
-                logins.reject()
-            finally:
-                may_fail.set()
-            until(lambda: logins.rejected_count() >= REJECTED_CLUSTER_LOGINS, "the runner to keep trying", within_s=25)
-            logins.accept()
-            until(lambda: len(sent) == len(orders), "the next tries", within_s=60)
-    assert sorted(sent) == orders

@@ -62,6 +62,18 @@ def cluster(shared_cluster):
     return shared_cluster
 
 
+@pytest.fixture(params=["primary", pytest.param("cluster", marks=pytest.mark.slow)])
+def deployment(request):
+    """A single server or a cluster, for tests of what both must do."""
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def node(deployment):
+    """The server of `deployment` that holds the default namespace."""
+    return deployment.node_of() if isinstance(deployment, RedisCluster) else deployment
+
+
 @pytest.fixture
 def resolver():
     with fake_resolver() as resolver:

@@ -8,7 +8,7 @@ from leaselib import StoreError
 from tests.support.servers.redis_servers import ALL_LABELS, RedisCluster, RedisServer, program
 from tests.support.servers.redis_stand_ins import REQUIRE_DECLARED_KEYS, command_filter, prepend_lua, refuse_command
 from tests.support.stores.claims import claim, due, win
-from tests.support.stores.redis_data import assert_permanent, current_second, exercise_store, runs_key
+from tests.support.stores.redis_data import assert_permanent, current_second, exercise_store
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -40,7 +40,6 @@ def test_sharded_service_with_one_endpoint(connect):
             with command_filter(node, refuse_command("CLUSTER", refusal)) as address:
                 store = connect(f"redis+cluster://{address}", namespace=refusal)
                 exercise_store(store)
-                assert store.shards(["a", "b"], 10) == [address, address]
                 assert store.diagnose()
                 assert_permanent(connect(f"redis://{address}").ping, r"Use redis\+cluster://")
 
@@ -75,11 +74,11 @@ def test_script_replication_error_names_the_setting(connect):
     if not oldest.version.startswith("6."):
         pytest.skip("Only Redis 6 can replicate whole scripts.")
     with RedisServer(program=oldest) as server, RedisCluster(program=oldest) as cluster:
-        for node, url, job in ((server, server.url(), None), (cluster.owner(runs_key("job")), cluster.url(), "job")):
+        for node, url in ((server, server.url()), (cluster.node_of(), cluster.url())):
             node.client().config_set("lua-replicate-commands", "no")
             store = connect(url)
             with pytest.raises(StoreError, match="CONFIG SET lua-replicate-commands yes") as caught:
                 claim(store, current_second())
-            assert (caught.value.transient, caught.value.job) == (store.sharded, job)
+            assert (caught.value.transient, caught.value.job) == (False, None)
             node.client().config_set("lua-replicate-commands", "yes")
             win(store, current_second())

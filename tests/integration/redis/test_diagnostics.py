@@ -12,6 +12,7 @@ from leaselib.stores.redis import _diagnostics
 from leaselib.stores.redis._config import parse_config
 from leaselib.stores.redis._errors import ACL_RULES
 from tests.support.servers.redis_servers import RedisCluster, RedisServer, replica_of
+from tests.support.stores.claims import assert_transient
 from tests.support.stores.redis_data import create_user, put_due_job
 
 pytestmark = pytest.mark.system
@@ -90,21 +91,6 @@ def test_settings_are_evaluated(changes, wait_replicas, expected):
 def test_hidden_settings_are_a_warning(info_reply, config_reply, topics):
     info = _diagnostics.parse_info(info_reply, config_reply)
     assert problems(_diagnostics.evaluate_server(info, 0)) == dict.fromkeys(topics, WARNING)
-
-
-def test_cluster_findings_are_merged():
-    evicting = server_info(maxmemory="5000000", maxmemory_policy="allkeys-lru")
-    findings = _diagnostics.evaluate_cluster({"a:1": server_info(), "b:2": evicting, "c:3": server_info()}, 0)
-    assert [finding.what for finding in findings] == ["server", "eviction", "memory", "persistence", "replicas"]
-    assert problems(findings) == {"eviction": ERROR}
-    assert findings[1].found.startswith("b:2: allkeys-lru")
-    assert findings[2].found == "checked on 3 nodes"
-
-
-@pytest.mark.parametrize(("skew_s", "expected"), [(1, {}), (3600, {"clocks of the nodes": WARNING})])
-def test_clock_skew_between_nodes(skew_s, expected):
-    nodes = {"a:1": server_info(server_time_usec="1000000"), "b:2": server_info(server_time_usec=f"{1 + skew_s}000000")}
-    assert problems(_diagnostics.evaluate_cluster(nodes, 0)) == expected
 
 
 @pytest.mark.parametrize(
@@ -215,24 +201,20 @@ def test_replication_problems_are_detected(server, store, connect):
 
 
 @pytest.mark.slow
-def test_problems_of_individual_cluster_nodes_are_detected(connect):
-    with RedisCluster() as cluster:
-        _, evicting, killed = cluster.nodes
+def test_check_of_a_cluster_concerns_only_the_node_of_the_namespace(connect):
+    with RedisCluster(options={"appendonly": "yes", "appendfsync": "always"}) as cluster:
+        healthy, evicting, killed = cluster.nodes
+        urls = {node: cluster.url(namespace=cluster.namespace_on(node)) for node in cluster.nodes}
+        for url in urls.values():
+            connect(url).ping()
         evicting.client().config_set("maxmemory", "1gb")
         evicting.client().config_set("maxmemory-policy", "allkeys-lru")
-        for node in reversed(cluster.nodes):  # The owner goes first, or it would announce the slots again.
-            node.client().execute_command("CLUSTER", "DELSLOTS", 16380, 16381)
+        assert main(["check", urls[healthy]]) == 0
         killed.kill()
-        store = connect(cluster.url())
-        for topic, text in {
-            "eviction": f"127.0.0.1:{evicting.port}: allkeys-lru",
-            "server": f"127.0.0.1:{killed.port}: unavailable",
-            "hash slots": "2 of 16384 have no node",
-        }.items():
-            finding = finding_for(store, topic)
-            assert finding.level == ERROR
-            assert finding.found.startswith(text)
-        assert main(["check", cluster.url()]) == 1
+        assert problems(connect(urls[healthy]).diagnose()) == {}
+        assert problems(connect(urls[evicting]).diagnose()) == {"eviction": ERROR}
+        assert_transient(connect(urls[killed]).diagnose, str(killed.port))
+        assert main(["check", urls[evicting]]) == main(["check", urls[killed]]) == 1
         assert main(["check", evicting.url()]) == 1
 
 

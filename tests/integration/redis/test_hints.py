@@ -11,8 +11,8 @@ from leaselib.stores import _hints
 from leaselib.stores.redis._errors import ACL_RULES
 from leaselib.stores.redis._hints import HINT_ACL_RULES
 from tests.support.schedulers.hints import RARE_POLLS, dedicated_worker, enqueue_in_request, web_process
-from tests.support.servers.redis_servers import knows_replica, replica_of, sentinel
-from tests.support.stores.redis_data import create_user
+from tests.support.servers.redis_servers import RedisCluster, knows_replica, replica_of, sentinel
+from tests.support.stores.redis_data import create_user, succeeds
 from tests.support.waiting import until
 
 
@@ -64,11 +64,32 @@ def test_databases_have_their_own_hints(primary):
 
 
 @pytest.mark.slow
-def test_hints_reach_a_worker_from_each_node_of_a_cluster(cluster):
-    with dedicated_worker(cluster.url(), **RARE_POLLS) as worker:
-        for _ in range(10):
-            with web_process(cluster.url()) as web:
-                worker.assert_prompt(web)
+def test_hints_reach_a_worker_while_the_other_nodes_of_a_cluster_are_frozen(cluster):
+    own = cluster.nodes[1]
+    url = cluster.url(namespace=cluster.namespace_on(own))
+    own.client().config_set("cluster-node-timeout", 60_000)  # Or it would stop, because it is in a minority.
+    with web_process(url) as web, dedicated_worker(url, **RARE_POLLS) as worker:
+        worker.assert_prompt(web)
+        for node in cluster.nodes:
+            if node is not own:
+                node.freeze()
+        worker.assert_prompt(web)
+
+
+@pytest.mark.slow
+def test_hints_follow_a_migration_and_a_failover_in_a_cluster():
+    with RedisCluster() as cluster:
+        source = cluster.node_of()
+        target = cluster.other_node(source)
+        replica = cluster.add_replica(target)
+        with web_process(cluster.url()) as web, dedicated_worker(cluster.url()) as worker:
+            worker.assert_prompt(web)
+            cluster.move_slot(cluster.slot_of(), source, target, lambda: None)
+            worker.assert_prompt(web)
+            cluster.promote(replica, target)
+            target.kill()
+            until(lambda: succeeds(web.store.ping))
+            worker.assert_prompt(web)
 
 
 @pytest.mark.slow

@@ -8,11 +8,10 @@ from contextlib import closing
 
 import pytest
 
-from leaselib import At, RedisStore, Scheduler, StoreError, open_store
+from leaselib import At, Scheduler, open_store
 from leaselib.cli import main
 from leaselib.stores import ERROR, OK, WARNING
 from leaselib.stores.redis._errors import ACL_RULES
-from leaselib.stores.redis._indexes import other_scheme
 from tests.support.servers.redis_servers import RedisCluster, RedisServer, replica_of
 from tests.support.servers.redis_stand_ins import (
     ARRAYS_LOSE_NULLS,
@@ -24,7 +23,6 @@ from tests.support.servers.redis_stand_ins import (
 )
 from tests.support.servers.redis_tls import Certificates, TlsProxy
 from tests.support.stores.redis_data import assert_permanent, create_user, current_second, exercise_store
-from tests.support.stores.wrapped_connections import wrap_connections
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -138,8 +136,10 @@ def test_check_leaves_the_data_as_it_was(request, connect, check, kind):
     assert [node.contents() for node in nodes] == before
 
 
-def test_check_passes_for_a_user_who_is_confined_to_one_namespace(service, check):
-    url = create_user(service, acl=ACL_RULES.replace("~leaselib:*", "~leaselib:default:* ~leaselib:{default:*"))
+@pytest.mark.parametrize("scheme", SCHEMES)
+def test_check_passes_for_a_user_who_is_confined_to_one_namespace(service, check, scheme):
+    keys = "~leaselib:default:* ~leaselib:{default:* ~leaselib:{default}:*"
+    url = create_user(service, acl=ACL_RULES.replace("~leaselib:*", keys)).replace("redis:", f"{scheme}:")
     assert check(url) == {}
     assert "trial job" in check(url, WARNING)
 
@@ -178,77 +178,6 @@ def test_instance_warns_once_if_jobs_can_be_evicted(start_service, caplog, schem
     with start_service({"maxmemory": limit, "maxmemory-policy": policy}) as server:
         run_a_job(f"{scheme}://127.0.0.1:{server.port}")
     assert caplog.text.count("stored jobs then never run") == warnings
-
-
-@pytest.mark.parametrize("schemes", [SCHEMES, SCHEMES[::-1]], ids=" to ".join)
-@pytest.mark.parametrize("is_wrapped", [False, True], ids=["plain", "wrapped"])
-def test_change_of_scheme_asks_for_a_reindex(
-    service, connect, check, caplog, capsys, tmp_path, monkeypatch, schemes, is_wrapped
-):
-    if is_wrapped:
-        wrap_connections(monkeypatch, RedisStore)
-    old, new = (f"{scheme}://127.0.0.1:{service.port}" for scheme in schemes)
-    backup = tmp_path / "jobs.jsonl"
-    run_a_job(old)
-    assert check(new) == {}  # Jobs in code need no reindex.
-    connect(old).put_job("remind:1", "remind", At(current_second()))
-
-    sent = threading.Event()
-    scheduler = Scheduler(new, jitter=0)
-    scheduler.handler("remind")(lambda: sent.set())
-    with scheduler:
-        until(lambda: f"leaselib reindex {new}" in caplog.text, "the warning")
-        assert "reindex" in check(new)["indexes"]
-        assert main(["export", new, "-o", str(backup)]) == 1
-        assert "reindex" in capsys.readouterr().err
-        assert not backup.exists()
-        for options in ([], ["--json"]):
-            assert main(["status", new, *options]) == 0
-            assert "reindex" in capsys.readouterr().err
-        assert main(["reindex", new]) == 0
-        until(sent.is_set, "the reminder")
-
-    caplog.clear()
-    run_a_job(new)
-    assert "reindex" not in caplog.text
-    assert main(["status", new]) == 0
-    assert "Warning" not in capsys.readouterr().err
-    assert check(new) == {}
-    assert main(["export", new, "-o", str(backup)]) == 0
-    assert "remind:1" in backup.read_text()
-
-
-@pytest.mark.parametrize("schemes", [SCHEMES, SCHEMES[::-1]], ids=" to ".join)
-def test_check_finds_one_edit_through_the_other_scheme(service, connect, check, monkeypatch, schemes):
-    monkeypatch.setattr(other_scheme, "PAGE_SIZE", 2)
-    monkeypatch.setattr(other_scheme, "SAMPLED_JOBS", 2)
-    old, new = (f"{scheme}://127.0.0.1:{service.port}" for scheme in schemes)
-    store = connect(old)
-    for number in range(5):
-        store.put_job(f"remind:{number}", "remind", LATER)
-    connect(new).reindex()
-    assert check(old) == check(new) == {}
-    store.put_job("remind:4", "remind", At(current_second()))
-    assert "remind:4" in check(new)["indexes"]
-
-
-@pytest.mark.parametrize(
-    ("error", "is_reported"),
-    [
-        pytest.param(StoreError("The job is locked.", transient=True, job="remind:1"), True, id="transient"),
-        pytest.param(StoreError("The server refuses scripts."), True, id="whole store"),
-        pytest.param(StoreError("The job is malformed.", job="remind:1"), False, id="one damaged job"),
-    ],
-)
-def test_search_for_stranded_jobs_skips_only_a_damaged_job(service, connect, monkeypatch, error, is_reported):
-    old, new = (connect(f"{scheme}://127.0.0.1:{service.port}") for scheme in SCHEMES)
-    old.put_job("remind:1", "remind", LATER)
-    monkeypatch.setattr(other_scheme, "inspect_jobs", lambda executor, jobs, deadline: [error] * len(jobs))
-    if is_reported:
-        with pytest.raises(StoreError, match=str(error)):
-            new._check_indexes(5)
-    else:
-        assert new._check_indexes(5) == []
 
 
 def test_user_from_the_manual_is_denied_nothing_and_is_warned_about_eviction(start_service, caplog):

@@ -75,13 +75,15 @@ def test_server_that_can_evict_or_shows_no_limit_is_not_reported(server, store, 
     assert store._read_usage(timeout=10) is None
 
 
-def test_each_primary_of_a_cluster_is_read(cluster, connect):
-    store = connect(cluster.url())
+def test_only_the_node_of_the_namespace_is_read_in_a_cluster(cluster, connect):
+    stores = {node: connect(cluster.url(namespace=cluster.namespace_on(node))) for node in cluster.nodes}
     try:
         for full in cluster.nodes:
             for node in cluster.nodes:
                 node.client().config_set("maxmemory", "500kb" if node is full else "1gb")
-            assert f":{full.port} uses" in store._read_usage(timeout=10).warning.found
+            warnings = {node: store._read_usage(timeout=10).warning for node, store in stores.items()}
+            assert f":{full.port} uses" in warnings.pop(full).found
+            assert not any(warnings.values())
     finally:
         for node in cluster.nodes:
             node.client().config_set("maxmemory", 0)

@@ -4,13 +4,13 @@ import json
 from contextlib import ExitStack, closing
 
 import pytest
+from redis.crc import key_slot
 
 from leaselib import StoreError
 from leaselib._leases import requests
 from leaselib._util.clock import to_ms
 from leaselib.stores._finding import ERROR
-from leaselib.stores.redis import _codec
-from leaselib.stores.redis._indexes import upkeep
+from leaselib.stores.redis import _codec, _executor
 from leaselib.stores.redis._transport import router, topology
 from tests.support.servers.redis_servers import RedisServer
 from tests.support.servers.redis_stand_ins import command_filter, refuse_command
@@ -36,7 +36,7 @@ FULL = "OOM command not allowed when used memory > 'maxmemory'."
 
 
 class Gateway:
-    """Passes commands to a server, but answers those that contain certain words itself. It hides any shards."""
+    """Passes commands to a server, but answers those that contain certain words itself. It hides any nodes."""
 
     def __init__(self):
         self.address = ""
@@ -80,13 +80,18 @@ def gateway(start_gateway):
     return start_gateway()
 
 
-@pytest.fixture
-def store(gateway, connect):
-    return connect(f"redis://{gateway.address}")
+@pytest.fixture(params=["redis", "redis+cluster"])
+def url(request, gateway):
+    return f"{request.param}://{gateway.address}"
 
 
 @pytest.fixture
-def sharded(gateway, connect):
+def store(url, connect):
+    return connect(url)
+
+
+@pytest.fixture
+def cluster_store(gateway, connect):
     return connect(f"redis+cluster://{gateway.address}")
 
 
@@ -109,71 +114,48 @@ def test_failure_of_the_store_is_not_blamed_on_the_job_that_was_being_read(gatew
     ]
     for operation, call in calls:
         gateway.refuse(BUSY, f'"{operation}"')
-        assert_transient(call, "^redis://.* is unavailable")
+        assert_transient(call, r"^(Node \S+ of )?redis\S+ is unavailable")
         gateway.refuse(DENIED, f'"{operation}"')
-        assert_permanent(call, "^redis://.* denied permission")
-        gateway.replies.clear()
+        assert_permanent(call, r"^(Node \S+ of )?redis\S+ denied permission")
+        del gateway.replies[f'"{operation}"',]
 
 
-def test_scan_of_a_failed_shard_fails(gateway, sharded):
-    assert scan(sharded).running == 0
-    gateway.refuse(BUSY, "HGET")
+def test_failed_scan_is_not_blamed_on_a_job(gateway, store):
+    assert scan(store).running == 0
+    gateway.refuse(BUSY, '"scan_index"')
     with pytest.raises(StoreError, match="busy") as caught:
-        scan(sharded, "job")
-    assert (caught.value.transient, caught.value.job) == (True, "job")
+        scan(store, "job")
+    assert (caught.value.transient, caught.value.job) == (True, None)
 
 
-def test_job_is_stored_and_found_although_its_indexing_failed(gateway, sharded):
-    gateway.refuse(BUSY, '"inspect_job"')
-    put_due_job(sharded, "job")
-    del gateway.replies['"inspect_job"',]
-    assert find(sharded, "due") == ["job"]
-
-
-@pytest.mark.parametrize(("message", "is_repeated"), [(BUSY, True), (DENIED, False)], ids=["transient", "permanent"])
-def test_urgent_batch_repeats_only_a_transient_failure_of_the_indexes(gateway, sharded, message, is_repeated):
-    change = requests.UpdateJobMetadata.of("job", {"paused": True}, {})
-    gateway.refuse(message, '"announce_write"')
-    with pytest.raises(StoreError, match="the job indexes cannot be written"):
-        sharded.send_request(change)
-    del gateway.replies['"announce_write"',]
-    _, response = sharded.send_batch([new_claim("other"), change])
-    assert isinstance(response, StoreError) == is_repeated
-
-
-def test_refused_finish_does_not_mark_its_job_as_changed(gateway, sharded):
-    assert not sharded.finish("job", current_second(), "token", "success")
-    sharded.send_request(requests.ListJobs())
-    assert gateway.count('"mark_changed"') == 0
-
-
-def test_refused_claim_for_a_stored_job_has_the_epoch_of_that_job(gateway, sharded, connect):
-    request = put_due_job(sharded, "job")
-    won = sharded.send_request(request)
+def test_refused_claim_for_a_stored_job_has_the_epoch_of_the_namespace(url, store, connect):
+    request = put_due_job(store, "job")
+    won = store.send_request(request)
     outdated = request._replace(version="v0", slot_ms=request.slot_ms + 1, token="other")
-    refused = connect(f"redis+cluster://{gateway.address}").send_request(outdated)
-    assert (refused.record, refused.epoch) == (None, won.job_epoch)
+    refused = connect(url).send_request(outdated)
+    assert (refused.record, refused.epoch, won.epoch) == (None, store.ping().epoch, store.ping().epoch)
 
 
-def test_migrating_job_does_not_hold_up_the_rest_of_its_batch(gateway, sharded, monkeypatch):
-    monkeypatch.setattr(router, "SHARED_MIGRATION_WAIT_S", 0)
-    gateway.refuse("TRYAGAIN Multiple keys request during rehashing of slot", runs_key("moving"))
-    moving, other = sharded.send_batch([new_claim("moving"), new_claim("other")], 10)
-    assert (moving.transient, other.outcome) == (True, "won")
-    assert gateway.count(runs_key("moving")) == 1
+def test_migration_that_does_not_end_fails_the_whole_batch(gateway, cluster_store, monkeypatch):
+    monkeypatch.setattr(router, "MIGRATION_WAIT_S", 0)
+    gateway.refuse("TRYAGAIN Multiple keys request during rehashing of slot", '"claim"')
+    errors = cluster_store.send_batch([new_claim("first"), new_claim("second")], 10)
+    assert [(error.transient, error.job, "--cluster fix" in str(error)) for error in errors] == [(True, None, True)] * 2
+    assert gateway.count('"claim"') == 1
 
 
-def test_write_is_unconfirmed_if_a_later_failure_has_closed_its_connection(gateway, connect):
-    store = connect(f"redis+cluster://{gateway.address}", wait_replicas=1)
+def test_write_is_unconfirmed_if_a_later_failure_has_closed_its_connection(gateway, url, connect, monkeypatch):
+    monkeypatch.setattr(_executor, "MAX_OPERATIONS_PER_CALL", 1)
+    store = connect(url, wait_replicas=1)
     gateway.reply("1", "WAIT")
     assert store.send_request(new_claim("alone")).outcome == "won"
-    gateway.refuse(BUSY, runs_key("refused"))
+    gateway.refuse(BUSY, ":refused")
     written, _ = store.send_batch([new_claim("written"), new_claim("refused")], 10)
     assert written.unreplicated
 
 
-def test_refused_write_does_not_wait_for_replicas(gateway, connect):
-    store = connect(f"redis://{gateway.address}", wait_replicas=1)
+def test_refused_write_does_not_wait_for_replicas(gateway, url, connect):
+    store = connect(url, wait_replicas=1)
     gateway.refuse(BUSY, "EVAL")
     assert_transient(store.probe, "busy")
     assert_transient(lambda: store.send_request(requests.Purge("job", force=True)), "busy")
@@ -192,16 +174,18 @@ def test_full_server_accepts_a_repeated_deletion(primary, store):
     assert store.send_request(requests.UpdateJobMetadata.of("job", {}))
 
 
-def test_deletion_is_not_repeated_because_another_shard_is_full(gateway, sharded):
-    put_due_job(sharded, "job")
-    gateway.refuse(FULL, runs_key("full"))
+def test_deletion_is_not_repeated_because_the_server_was_full_for_another_call(gateway, store, monkeypatch):
+    monkeypatch.setattr(_executor, "MAX_OPERATIONS_PER_CALL", 1)
+    put_due_job(store, "job")
+    gateway.refuse(FULL, ":full")
     deletion = requests.UpdateJobMetadata.of("job", {"removed": 1, "version": "v2"}, {"version": "v1"})
-    refused, deleted = sharded.send_batch([new_claim("full"), deletion], 10)
+    refused, deleted = store.send_batch([new_claim("full"), deletion], 10)
     assert "The server is full" in str(refused)
     assert deleted is True
 
 
-def test_malformed_job_without_index_entries_stays_listed(primary, store):
+def test_malformed_job_without_index_entries_stays_listed(primary, connect):
+    store = connect(primary.url())
     primary.client().sadd(JOB_SET_KEY, "bad")
     primary.client().set(runs_key("bad"), "x")
     assert find(store, "all") == ["bad"]
@@ -216,27 +200,27 @@ def test_command_that_only_a_proxy_denies_is_reported(primary, connect):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("host", ["false", "'?'"])
-def test_node_without_a_host_name_and_hash_slots_without_a_node(primary, gateway, sharded, host):
-    gateway.reply(f"{{{{0, 0, {{{host}, {primary.port}}}}}}}", "CLUSTER")
-    update(sharded, "job", since=1)
-    assert sharded.shards(["job"], 10) == [""]
-    assert sharded.reindex() == 1
-    findings = {finding.what: finding for finding in sharded.diagnose()}
-    assert (findings["hash slots"].level, findings["hash slots"].found) == (ERROR, "16383 of 16384 have no node")
+def test_node_without_a_host_name_and_other_hash_slots_without_a_node(primary, gateway, cluster_store, host):
+    hash_slot = key_slot(b"{default}")
+    gateway.reply(f"{{{{{hash_slot}, {hash_slot}, {{{host}, {primary.port}}}}}}}", "CLUSTER")
+    update(cluster_store, "job", since=1)
+    assert cluster_store.reindex() == 1
+    assert gateway.count("EVAL") == 0, "the scripts go to the node itself"
+    findings = {finding.what: finding for finding in cluster_store.diagnose()}
     assert findings["server"].level != ERROR
 
 
-def test_cluster_without_hash_slots_is_explained(gateway, sharded):
+def test_cluster_without_hash_slots_is_explained(gateway, cluster_store):
     gateway.reply("{}", "CLUSTER")
-    assert_transient(sharded.ping, "no hash slots are assigned")
+    assert_transient(cluster_store.ping, "no hash slots are assigned")
 
 
-def test_reindex_does_not_continue_a_scan_on_another_node(primary, gateway, sharded):
+def test_reindex_does_not_continue_a_scan_on_another_node(primary, gateway, cluster_store):
     def move(_):
         gateway.refuse(f"MOVED 0 127.0.0.1:{primary.port}", "SCAN MATCH")
 
     gateway.reply("{'1', {}}", "SCAN MATCH")
-    assert_transient(lambda: sharded.reindex(progress=move), "has changed during the reindex")
+    assert_transient(lambda: cluster_store.reindex(progress=move), "has changed during the reindex")
 
 
 @pytest.fixture
@@ -281,15 +265,6 @@ def test_connection_leaves_a_sentinel_that_another_connection_has_seen_fail(prim
     with RedisServer() as promoted:
         announce(second, promoted)
         assert store.ping().epoch != epoch
-
-
-def test_changed_jobs_are_remembered_up_to_a_limit(monkeypatch):
-    monkeypatch.setattr(upkeep, "MAX_REMEMBERED_JOBS", 1)
-    changed = upkeep.ChangedJobs()
-    changed.add("first", is_started=True)
-    changed.add("second", is_started=True)
-    changed.set_listed("third", is_listed=True)
-    assert (changed.take(force=True), changed._listed) == ({"first": True}, {"first"})
 
 
 def test_blank_line_among_the_past_attempts_is_ignored():

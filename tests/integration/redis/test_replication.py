@@ -10,9 +10,9 @@ import pytest
 from leaselib import At, Every, Scheduler, StoreError
 from leaselib._leases.requests import Purge
 from tests.support.plugins.deadlines import deadline
-from tests.support.servers.redis_servers import replica_of, wait_for_sync
+from tests.support.servers.redis_servers import RedisCluster, replica_of, wait_for_sync
 from tests.support.stores.claims import assert_transient, claim, due, win
-from tests.support.stores.redis_data import MILLISECOND, current_second, succeeds
+from tests.support.stores.redis_data import MILLISECOND, cluster_key, current_second, succeeds
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -58,11 +58,14 @@ def test_changes_to_a_job_wait_for_the_replica_also_when_retried(primary, connec
         assert connect(replica.url()).has_job("other")
 
 
-def test_job_is_not_changed_unless_the_index_node_replicates(cluster, connect):
-    waiting = connect(cluster.url(), wait_replicas=1, wait_timeout=0.05)
-    with pytest.raises(StoreError, match=r"not updated.*0 of 1 replicas"):
-        waiting.put_job("job", "send", Every(days=1))
-    assert not waiting.has_job("job")
+def test_change_in_a_cluster_waits_for_a_replica_of_the_namespaces_node(connect):
+    with RedisCluster() as cluster:
+        waiting = connect(cluster.url(), wait_replicas=1, wait_timeout=0.1)
+        put = partial(waiting.put_job, "job", "send", Every(days=1))
+        assert_unreplicated(put)
+        replica = cluster.add_replica(cluster.node_of())
+        until(lambda: succeeds(lambda: not put()), "the replica to confirm")
+        assert replica.client().keys(cluster_key("job:runs"))
 
 
 def test_refusals_heartbeats_and_reads_do_not_wait(primary, store, connect):

@@ -185,7 +185,7 @@ class ClusterDatabase:
         self.cluster.reset()
 
     def damage(self):
-        self.cluster.nodes[-1].kill()
+        self.cluster.node_of().kill()
 
     def set_aside(self):
         for node in self.cluster.nodes:

@@ -107,13 +107,14 @@ def test_export_prints_the_number_of_jobs_to_check(stack):
     assert "Exported 0 stored jobs" in ExportFile(f"{url}?namespace=mistyped").try_backup().stderr
 
 
-def test_backup_of_a_cluster_holds_every_node_or_fails(stack):
+def test_backup_of_a_cluster_needs_only_the_node_of_its_namespace(stack):
     database = ClusterDatabase(stack)
     backup = ExportFile(database.url)
     put_jobs(database.url)
-    assert all(node.client().dbsize() for node in database.cluster.nodes)
+    own = database.cluster.node_of()
+    database.cluster.other_node(own).kill()
     backup.back_up()
-    database.damage()
+    own.kill()
 
     assert backup.try_backup().returncode == 1
 

@@ -14,10 +14,11 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 import redis
@@ -27,6 +28,7 @@ from redis.retry import Retry
 from tests.support.programs import find_programs, skip_missing
 from tests.support.servers.containers import container_port
 from tests.support.servers.ports import free_port, reserve_port
+from tests.support.servers.proxy import Proxy
 from tests.support.stores import store_registry
 from tests.support.waiting import until
 
@@ -277,11 +279,22 @@ def knows_replica(monitor: RedisServer) -> None:
 
 
 class RedisCluster:
-    """A cluster of three primaries without replicas. Usable as a context manager."""
+    """A cluster of three primaries, which starts without replicas. Usable as a context manager.
 
-    def __init__(self, *, program: Program | None = None, environment: Mapping[str, str] | None = None) -> None:
+    Attributes:
+        nodes: The primaries.
+    """
+
+    def __init__(
+        self,
+        *,
+        program: Program | None = None,
+        environment: Mapping[str, str] | None = None,
+        options: Mapping[str, str] | None = None,
+    ) -> None:
+        self._start_node = functools.partial(self.node, program, environment, options)
         with contextlib.ExitStack() as started:
-            self.nodes = [started.enter_context(self.node(program, environment)) for _ in range(3)]
+            self.nodes = [started.enter_context(self._start_node()) for _ in range(3)]
             self._join_nodes()
             self._closing = started.pop_all()
 
@@ -295,13 +308,18 @@ class RedisCluster:
         self._closing.close()
 
     @staticmethod
-    def node(program: Program | None = None, environment: Mapping[str, str] | None = None) -> RedisServer:
+    def node(
+        program: Program | None = None,
+        environment: Mapping[str, str] | None = None,
+        options: Mapping[str, str] | None = None,
+    ) -> RedisServer:
         """Start a cluster-enabled server that has not joined a cluster."""
         options = {
             "cluster-enabled": "yes",
             "cluster-node-timeout": "2000",
             "cluster-port": str(free_port()),
             "cluster-require-full-coverage": "no",
+            **(options or {}),
         }
         program = need_program() if program is None else program
         port = None
@@ -317,8 +335,7 @@ class RedisCluster:
             node.client().execute_command("CLUSTER", "ADDSLOTS", *slots)
             node.client().config_set("cluster-announce-ip", "127.0.0.1")
         for node, peer in itertools.combinations(self.nodes, 2):
-            bus_port = [peer.options["cluster-port"]] if "cluster-port" in peer.options else []
-            node.client().execute_command("CLUSTER", "MEET", "127.0.0.1", peer.port, *bus_port)
+            _meet(node, peer)
         until(lambda: all(self._has_joined(node) for node in self.nodes), "the cluster to form")
 
     def reset(self) -> None:
@@ -344,17 +361,69 @@ class RedisCluster:
     def other_node(self, *excluded: RedisServer) -> RedisServer:
         return next(node for node in self.nodes if node not in excluded)
 
+    def node_of(self, namespace: str = "default") -> RedisServer:
+        """Return the node that holds a namespace."""
+        return self.owner(_hash_tag(namespace))
+
+    def slot_of(self, namespace: str = "default") -> int:
+        """Return a namespace's hash slot."""
+        return self.slot(_hash_tag(namespace))
+
+    def namespace_on(self, node: RedisServer) -> str:
+        """Return the name of a namespace that the node holds."""
+        names = (f"app-{number}" for number in itertools.count())
+        return next(name for name in names if self.node_of(name) is node)
+
+    def add_replica(self, primary: RedisServer) -> RedisServer:
+        """Start a replica of a node, and wait until it can take over. It is closed with the cluster."""
+        replica = self._closing.enter_context(self._start_node())
+        replica.client().config_set("cluster-announce-ip", "127.0.0.1")
+        for node in self.nodes:
+            _meet(replica, node)
+        until(lambda: self._role_seen_by(replica, primary) == "master", "the replica to meet its primary")
+        replica.client().execute_command("CLUSTER", "REPLICATE", self.id_of(primary))
+        self.wait_for_replica(primary, replica)
+        return replica
+
+    def wait_for_replica(self, primary: RedisServer, replica: RedisServer) -> None:
+        """Wait until every node knows the replica, and until it has all that its primary has written so far."""
+        until(lambda: all(self._role_seen_by(node, replica) == "slave" for node in self.nodes), "the replica's role")
+        written = primary.client().info("replication")["master_repl_offset"]
+
+        def has_caught_up() -> bool:
+            info: Any = replica.client().info("replication")
+            return bool(info["master_link_status"] == "up" and info["slave_repl_offset"] >= written)
+
+        until(has_caught_up, "the replica's sync")
+
+    def promote(self, replica: RedisServer, primary: RedisServer) -> None:
+        """Fail over to a replica. That loses nothing if its primary is running, which then becomes the replica."""
+        replica.client().execute_command("CLUSTER", "FAILOVER", *([] if primary.is_running() else ["TAKEOVER"]))
+        self.nodes[self.nodes.index(primary)] = replica
+        until(lambda: all(self._role_seen_by(node, replica) == "master" for node in self.nodes), "the failover")
+
+    def _role_seen_by(self, observer: RedisServer, node: RedisServer) -> str | None:
+        """Return `master` or `slave`, or None if the observer does not know the node."""
+        listing = str(observer.client().execute_command("CLUSTER", "NODES"))
+        role = re.search(rf"(?m)^{self.id_of(node)} \S+ \S*(master|slave)", listing)
+        return role[1] if role else None
+
     def move_slot(self, slot: int, source: RedisServer, target: RedisServer, after_step: Callable[[], object]) -> None:
-        """Migrate a hash slot one key at a time, as redis-cli does."""
+        """Migrate a hash slot, and call a function after each of `migration_steps`."""
+        for _ in self.migration_steps(slot, source, target):
+            after_step()
+
+    def migration_steps(self, slot: int, source: RedisServer, target: RedisServer) -> Iterator[None]:
+        """Migrate a hash slot as redis-cli does. Yield after the start, after each key, and after the end."""
         target.client().execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", self.id_of(source))
         source.client().execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", self.id_of(target))
-        after_step()
+        yield
         while keys := source.client().execute_command("CLUSTER", "GETKEYSINSLOT", slot, 1):
             source.client().execute_command("MIGRATE", "127.0.0.1", target.port, keys[0], 0, 5000)
-            after_step()
+            yield
         for node in (target, source, *self.nodes):
             node.client().execute_command("CLUSTER", "SETSLOT", slot, "NODE", self.id_of(target))
-        after_step()
+        yield
 
     def _has_joined(self, node: RedisServer) -> bool:
         info = str(node.client().execute_command("CLUSTER", "INFO"))
@@ -386,6 +455,32 @@ class RedisCluster:
     @staticmethod
     def id_of(node: RedisServer) -> str:
         return str(node.client().execute_command("CLUSTER", "MYID"))
+
+
+def _hash_tag(namespace: str) -> str:
+    return f"{{{quote(namespace, safe='')}}}"
+
+
+def _meet(node: RedisServer, peer: RedisServer) -> None:
+    bus_port = [peer.options["cluster-port"]] if "cluster-port" in peer.options else []
+    node.client().execute_command("CLUSTER", "MEET", "127.0.0.1", peer.port, *bus_port)
+
+
+@contextlib.contextmanager
+def node_proxies(ports: Iterable[int]) -> Iterator[dict[int, Proxy]]:
+    """Yield a proxy for each node of a cluster, by the node's port. Slot maps and redirects lead to these proxies."""
+    with contextlib.ExitStack() as stack:
+        proxies = {port: stack.enter_context(Proxy(("127.0.0.1", port))) for port in ports}
+        assert all(len(str(port)) == len(str(proxy.port)) for port, proxy in proxies.items())
+
+        def announce_proxies(reply: bytes) -> bytes:
+            for port, proxy in proxies.items():
+                reply = reply.replace(b":%d\r\n" % port, b":%d\r\n" % proxy.port)
+            return reply
+
+        for proxy in proxies.values():
+            proxy.answers.rewrite = announce_proxies
+        yield proxies
 
 
 def _port_with_bus() -> int:

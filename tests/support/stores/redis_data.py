@@ -32,6 +32,11 @@ def slots_key(job):
     return runs_key(job).removesuffix("runs") + "slots"
 
 
+def cluster_key(name):
+    """Return the key that a cluster has for a name such as `epoch` or `job:runs`."""
+    return f"leaselib:{{default}}:{name}"
+
+
 def current_second():
     """Return a due slot without contacting the server."""
     return datetime.now(UTC).replace(microsecond=0)
@@ -46,7 +51,7 @@ def create_user(deployment, *, acl=PUBLISHED_ACL, without=()):
 
 
 def job_on(cluster, node, prefix="job"):
-    """Return a job name whose keys belong to the node."""
+    """Return a job name whose keys the node holds in the plain layout, which releases up to 2.2 use in a cluster."""
     names = (f"{prefix}-{number}" for number in itertools.count())
     return next(name for name in names if cluster.owner(runs_key(name)) is node)
 

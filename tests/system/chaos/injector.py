@@ -33,11 +33,11 @@ NEVER = 1 << 62
 
 
 class Member:
-    """A position in the cluster, with its proxy, its clock and its current process."""
+    """A position in the cluster, with its proxies by their server's port, its clock and its current process."""
 
-    def __init__(self, number: int, proxy: Proxy | None, clock: SteppedClock | None, url: str) -> None:
+    def __init__(self, number: int, proxies: Mapping[int, Proxy], clock: SteppedClock | None, url: str) -> None:
         self.number = number
-        self.proxy = proxy
+        self.proxies = proxies
         self.clock = clock
         self.url = url
         self.instance: Instance | None = None
@@ -98,8 +98,8 @@ class FaultInjector:
             heapq.heappush(self._undo, (fault.at_s + fault.seconds, next(self._order), undo))
         self._undo_until(math.inf)
         for member in self.members:
-            if member.proxy is not None:
-                _heal(member.proxy)
+            for proxy in member.proxies.values():
+                _heal(proxy)
             self._wait_until_up(member)
         if self.clock is not None:  # Move past the slots that ran while the clock was ahead.
             self._step(self.clock, (self.clock.furthest_ms - self.clock.step_ms) / 1000)
@@ -150,6 +150,7 @@ class FaultInjector:
             return {
                 "server-kill": self._server_kill,
                 "server-freeze": self._server_freeze,
+                "migration": self._migrate,
                 "failover": self._fail_over,
                 "file-lock": self._lock,
             }[fault.kind]()
@@ -167,8 +168,8 @@ class FaultInjector:
             assert member.clock is not None
             self._step(member.clock, fault.amount)
             return lambda: None  # Clock steps are not undone.
-        assert member.proxy is not None
-        return _network(member.proxy, fault)
+        assert self.server is not None
+        return _network(member.proxies[self.server.port], fault)
 
     def _step(self, clock: SteppedClock, seconds: float) -> None:
         if clock is self.clock:  # Log before and after, so that the unstable period contains the step.
@@ -216,6 +217,12 @@ class FaultInjector:
         self.server.freeze()
         thaw: Callable[[], None] = self.server.thaw
         return thaw
+
+    def _migrate(self) -> Callable[[], None]:
+        assert self.server is not None
+        self.server.begin_migration()
+        finish: Callable[[], None] = self.server.finish_migration
+        return finish
 
     def _fail_over(self) -> Callable[[], None]:
         assert self.server is not None

@@ -12,6 +12,7 @@ DirectionName = Literal["requests", "responses", "both"]
 PROCESS_FAULTS = ("kill", "kill-during-manual-run", "freeze", "terminate")
 NETWORK_FAULTS = ("cut", "delay", "blackhole", "drop-responses", "cut-midway")
 SERVER_FAULTS = ("server-kill", "server-freeze")
+STORE_FAULTS = (*SERVER_FAULTS, "migration", "failover", "file-lock")
 WEIGHTS = {
     "kill": 5,
     "kill-during-manual-run": 2,
@@ -25,6 +26,7 @@ WEIGHTS = {
     "clock": 3,
     "server-kill": 2,
     "server-freeze": 2,
+    "migration": 6,
     "failover": 3,
     "file-lock": 5,
 }
@@ -61,6 +63,10 @@ def fault_kinds(store: str) -> list[str]:
         return [*PROCESS_FAULTS, "file-lock", "clock"]
     if store == "sentinel":
         return [*PROCESS_FAULTS, "failover", "clock"]
+    if store == "cluster":
+        return [*PROCESS_FAULTS, *NETWORK_FAULTS, *SERVER_FAULTS, "migration", "clock"]
+    if store == "cluster-with-replica":
+        return [*PROCESS_FAULTS, *NETWORK_FAULTS, "failover", "clock"]
     return [*PROCESS_FAULTS, *NETWORK_FAULTS, *SERVER_FAULTS, "clock"]
 
 
@@ -93,7 +99,7 @@ def _group(kind: str) -> str:
 
 
 def _make_fault(rng: random.Random, kind: str, at_s: float, end_s: float) -> Fault:
-    target = STORE_TARGET if kind in (*SERVER_FAULTS, "failover", "file-lock") else rng.randrange(MEMBERS)
+    target = STORE_TARGET if kind in STORE_FAULTS else rng.randrange(MEMBERS)
     # Shorter than the lease of 1 s, or longer.
     seconds = rng.uniform(0.1, 0.8) if rng.random() < 0.5 else rng.uniform(1.1, 3.0)
     direction: DirectionName = rng.choice(("requests", "responses", "both"))

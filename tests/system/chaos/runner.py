@@ -37,8 +37,10 @@ from tests.system.chaos.injector import FaultInjector, Member
 STORES = ("sqlite", "redis", "postgres")
 SENTINEL = "sentinel"
 """Redis with Sentinel. A failover can lose writes, so runs may repeat."""
-TOPOLOGIES = (*STORES, SENTINEL)
-DEFAULT_SEEDS = {"sqlite": 1, "redis": 2, "postgres": 3}
+CLUSTERS = ("cluster", "cluster-with-replica")
+"""Redis Cluster, with migrations of the namespace's hash slot or with failovers. Neither may lose a write."""
+TOPOLOGIES = (*STORES, *CLUSTERS, SENTINEL)
+DEFAULT_SEEDS = {"sqlite": 1, "redis": 2, "postgres": 3, "cluster": 4, "cluster-with-replica": 5}
 JOBS: list[Mapping[str, Any]] = [
     {"name": "skip", "do": "work", "seconds": 0.15, "every_ms": 500},
     {"name": "allow", "do": "work", "seconds": 1.0, "every_ms": 700, "overlap": "allow"},
@@ -130,7 +132,8 @@ class StallMonitor:
 @contextlib.contextmanager
 def dedicated_store(store: str, folder: Path) -> Iterator[tuple[str, Any | None]]:
     """Yield the URL of a store that no other test uses, and its server (None for SQLite)."""
-    namespace = f"namespace=chaos-{secrets.token_hex(4)}"
+    name = f"chaos-{secrets.token_hex(4)}"
+    namespace = f"namespace={name}"
     if store == "sqlite":
         yield f"sqlite:///{folder / 'leases.db'}", None
     elif store == "sentinel":
@@ -138,6 +141,11 @@ def dedicated_store(store: str, folder: Path) -> Iterator[tuple[str, Any | None]
 
         with sentinel_deployment() as servers:
             yield f"redis+sentinel://127.0.0.1:{servers.port}/jobs?{namespace}", servers
+    elif store in CLUSTERS:
+        from tests.system.chaos.redis_cluster import cluster_deployment
+
+        with cluster_deployment(name, with_replica=store == "cluster-with-replica") as nodes:
+            yield f"redis+cluster://127.0.0.1:{nodes.port}/0?{namespace}", nodes
     elif store == "redis":
         from tests.support.servers.redis_servers import RedisServer
 
@@ -152,20 +160,30 @@ def dedicated_store(store: str, folder: Path) -> Iterator[tuple[str, Any | None]
 
 @contextlib.contextmanager
 def members(url: str, server: Any | None, folder: Path) -> Iterator[list[Member]]:
-    """Yield the instances. With a server each has its own proxy and clock; with SQLite they share one clock."""
+    """Yield the instances. With a server each has its own proxies and clock; with SQLite they share one clock."""
     found: list[Member] = []
     with contextlib.ExitStack() as stack:
         shared_clock = SteppedClock(folder) if server is None else None
         for number in range(plan.MEMBERS):
             if server is None:
-                found.append(Member(number=number, proxy=None, clock=shared_clock, url=url))
+                found.append(Member(number=number, proxies={}, clock=shared_clock, url=url))
                 continue
             clock_folder = folder / f"clock-{number}"
             clock_folder.mkdir()
-            proxy = stack.enter_context(Proxy(("127.0.0.1", server.port)))
-            proxy_url = url.replace(f":{server.port}/", f":{proxy.port}/")
-            found.append(Member(number=number, proxy=proxy, clock=SteppedClock(clock_folder), url=proxy_url))
+            proxies = stack.enter_context(_proxies_for(url, server))
+            proxy_url = url.replace(f":{server.port}/", f":{proxies[server.port].port}/")
+            found.append(Member(number=number, proxies=proxies, clock=SteppedClock(clock_folder), url=proxy_url))
         yield found
+
+
+@contextlib.contextmanager
+def _proxies_for(url: str, server: Any) -> Iterator[dict[int, Proxy]]:
+    if "+cluster" in url:
+        with server.proxies() as proxies:
+            yield proxies
+    else:
+        with Proxy(("127.0.0.1", server.port)) as proxy:
+            yield {server.port: proxy}
 
 
 def run(store: str, seed: int, seconds: float, folder: Path) -> Result:

@@ -22,7 +22,7 @@ SECONDS = 20.0
 
 
 @pytest.mark.timeout(150)
-@pytest.mark.parametrize("store", runner.STORES)
+@pytest.mark.parametrize("store", runner.DEFAULT_SEEDS)
 @pytest.mark.slow
 def test_invariants_hold_under_faults_and_all_jobs_recover(store: str, effort: int, tmp_path: Path) -> None:
     result = runner.run(store, runner.DEFAULT_SEEDS[store], SECONDS * effort, tmp_path)
@@ -42,7 +42,14 @@ def test_invariants_hold_under_faults_and_all_jobs_recover(store: str, effort: i
     assert result.counts["decisions"] >= 2 * result.counts["handler starts"] > 0, result.summary
 
 
-@pytest.mark.parametrize("store", runner.STORES)
+@pytest.mark.parametrize(
+    ("store", "kinds"), [("cluster", ["migration", *plan.SERVER_FAULTS]), ("cluster-with-replica", ["failover"])]
+)
+def test_default_seed_of_a_redis_cluster_has_each_fault_of_its_node(store: str, kinds: list[str]) -> None:
+    assert {fault.kind for fault in plan.make_faults(runner.DEFAULT_SEEDS[store], store, SECONDS)} >= set(kinds)
+
+
+@pytest.mark.parametrize("store", runner.TOPOLOGIES)
 @pytest.mark.timeout(10)
 def test_fault_plan_is_repeatable_and_covers_every_kind(store: str) -> None:
     faults = plan.make_faults(7, store, 600)

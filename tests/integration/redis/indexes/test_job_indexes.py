@@ -1,4 +1,4 @@
-"""The permissions and commands that the job indexes need on an unsharded server."""
+"""The permissions and commands that the job indexes need."""
 
 import json
 
@@ -41,11 +41,19 @@ def indexes_of(server):
     return indexes, {name: json.loads(text) for name, text in entries.items()}
 
 
-def test_idle_poll_is_one_script_call(server, store):
+def assert_idle_poll_is_one_script_call(server, store):
     poll = [requests.Ping(), requests.FindJobs("requested"), requests.ListEntries("acts")]
     poll += [requests.FindJobs("due", "send"), requests.FindJobs("abandoned"), requests.ScanExpired(0, (JOB,))]
     store.send_requests(poll)
     assert commands_of(server, lambda: store.send_requests(poll))["evalsha"] == 1
+
+
+def test_idle_poll_is_one_script_call(server, store):
+    assert_idle_poll_is_one_script_call(server, store)
+
+
+def test_idle_poll_of_a_cluster_is_one_script_call(cluster, connect):
+    assert_idle_poll_is_one_script_call(cluster.node_of(), connect(cluster.url()))
 
 
 @pytest.mark.parametrize("rule", ["+zrangebylex", "+zlexcount"])
@@ -66,21 +74,21 @@ def test_index_operations_declare_every_key(primary, connect):
     assert primary.client().smembers("undeclared") == set()
 
 
-def test_claims_write_only_what_changes(primary, connect):
-    store = connect(primary.url())
+def test_claims_write_only_what_changes(deployment, node, connect):
+    store = connect(deployment.url())
     request = put_due_job(store, "job")._replace(run_input=None)
     request = request._replace(next_slot_ms=request.slot_ms + 1)
-    winning = commands_of(primary, lambda: store.send_request(request))
+    winning = commands_of(node, lambda: store.send_request(request))
     assert (winning["zadd"], winning["zrem"]) == (4, 1), "the slot, the lease, `running` and the move in `due`"
-    losing = commands_of(primary, lambda: store.send_request(request._replace(token="other")))
+    losing = commands_of(node, lambda: store.send_request(request._replace(token="other")))
     assert losing.keys().isdisjoint({"hset", "hdel", "zadd", "zrem", "sadd", "srem"})
 
 
-def test_ordinary_run_does_not_read_its_entries(primary, connect):
-    store = connect(primary.url())
+def test_ordinary_run_does_not_read_its_entries(deployment, node, connect):
+    store = connect(deployment.url())
     update(store, JOB, **REGISTERED)
     request = scheduled_claim(to_ms(due(store)))
-    commands = commands_of(primary, lambda: store.send_requests([request, finish(request)]))
+    commands = commands_of(node, lambda: store.send_requests([request, finish(request)]))
     assert commands["hmget"] == 2, "the job, once for the claim and once for the completion"
     assert "hget" not in commands
 
