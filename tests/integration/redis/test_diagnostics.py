@@ -209,13 +209,15 @@ def test_check_of_a_cluster_concerns_only_the_node_of_the_namespace(connect):
             connect(url).ping()
         evicting.client().config_set("maxmemory", "1gb")
         evicting.client().config_set("maxmemory-policy", "allkeys-lru")
-        assert main(["check", urls[healthy]]) == 0
         killed.kill()
-        assert problems(connect(urls[healthy]).diagnose()) == {}
-        assert problems(connect(urls[evicting]).diagnose()) == {"eviction": ERROR}
+        assert problems(connect(urls[healthy]).diagnose()) == {"network": WARNING}
+        assert problems(connect(urls[evicting]).diagnose()) == {"network": WARNING, "eviction": ERROR}
         assert_transient(connect(urls[killed]).diagnose, str(killed.port))
         assert main(["check", urls[evicting]]) == main(["check", urls[killed]]) == 1
         assert main(["check", evicting.url()]) == 1
+        healthy.client().config_set("cluster-node-timeout", 60_000)  # Or it would stop, because it is in a minority.
+        evicting.kill()
+        assert [main(["check", urls[healthy]]) for _ in range(5)] == [0] * 5  # Each trial job has a new namespace.
 
 
 def test_findings_fit_the_product_and_the_way_it_was_started():

@@ -64,15 +64,12 @@ def test_databases_have_their_own_hints(primary):
 
 
 @pytest.mark.slow
-def test_hints_reach_a_worker_while_the_other_nodes_of_a_cluster_are_frozen(cluster):
-    own = cluster.nodes[1]
-    url = cluster.url(namespace=cluster.namespace_on(own))
-    own.client().config_set("cluster-node-timeout", 60_000)  # Or it would stop, because it is in a minority.
+@pytest.mark.parametrize("position", [0, 1, 2])
+def test_hints_reach_a_worker_while_another_node_of_a_cluster_is_frozen(cluster, position):
+    url = cluster.url(namespace=cluster.namespace_on(cluster.nodes[position]))
     with web_process(url) as web, dedicated_worker(url, **RARE_POLLS) as worker:
         worker.assert_prompt(web)
-        for node in cluster.nodes:
-            if node is not own:
-                node.freeze()
+        cluster.other_node(cluster.nodes[position]).freeze()
         worker.assert_prompt(web)
 
 

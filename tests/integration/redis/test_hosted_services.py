@@ -187,7 +187,7 @@ def test_user_from_the_manual_is_denied_nothing_and_is_warned_about_eviction(sta
     assert "stored jobs then never run" in caplog.text
 
 
-def test_errors_lead_to_the_url_of_a_tls_cluster_that_announces_addresses(tmp_path, primary, connect, check):
+def test_errors_lead_to_the_url_of_a_tls_cluster_that_announces_addresses(tmp_path, primary, connect, check, capsys):
     certificates = Certificates(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*certificates.issue("service", "DNS:localhost"))
@@ -201,7 +201,8 @@ def test_errors_lead_to_the_url_of_a_tls_cluster_that_announces_addresses(tmp_pa
         location = f"localhost:{proxy.port}?{query}"
         assert_permanent(connect(f"rediss://{location}").ping, r"Use rediss\+cluster://.*reindex")
         assert_permanent(connect(f"rediss+cluster://{location}").ping, "ssl_check_hostname=false, at the risk")
-        assert "ssl_check_hostname=false" in check(f"rediss+cluster://{location}")["server"]
+        assert main(["check", f"rediss+cluster://{location}"]) == 1
+        assert "ssl_check_hostname=false" in capsys.readouterr().err
         assert "trial job" in check(f"rediss+cluster://{location}&ssl_check_hostname=false", OK)
     with TlsProxy(primary.port, context) as proxy:
         assert_permanent(connect(f"rediss+cluster://localhost:{proxy.port}?{query}").ping, "Use rediss://")

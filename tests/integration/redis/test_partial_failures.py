@@ -184,11 +184,12 @@ def test_deletion_is_not_repeated_because_the_server_was_full_for_another_call(g
     assert deleted is True
 
 
-def test_malformed_job_without_index_entries_stays_listed(primary, connect):
+def test_malformed_job_without_index_entries_stays_in_the_job_list_and_hides_no_other(primary, connect):
     store = connect(primary.url())
+    update(store, "good", since=1)
     primary.client().sadd(JOB_SET_KEY, "bad")
     primary.client().set(runs_key("bad"), "x")
-    assert find(store, "all") == ["bad"]
+    assert (store.jobs(), find(store, "all")) == (["bad", "good"], ["good"])
 
 
 def test_command_that_only_a_proxy_denies_is_reported(primary, connect):

@@ -397,10 +397,25 @@ class RedisCluster:
         until(has_caught_up, "the replica's sync")
 
     def promote(self, replica: RedisServer, primary: RedisServer) -> None:
-        """Fail over to a replica. That loses nothing if its primary is running, which then becomes the replica."""
-        replica.client().execute_command("CLUSTER", "FAILOVER", *([] if primary.is_running() else ["TAKEOVER"]))
+        """Fail over to a replica. That loses nothing if its primary is running, which then becomes the replica.
+
+        This does what CLUSTER FAILOVER does, but without a vote, which the nodes would refuse soon after another one.
+        """
+        running = [node for node in (*self.nodes, replica) if node.is_running()]
+
+        def current_epoch(node: RedisServer) -> str:
+            return str(re.findall(r"cluster_current_epoch:(\d+)", node.client().execute_command("CLUSTER", "INFO"))[0])
+
+        until(lambda: len(set(map(current_epoch, running))) == 1, "the nodes to agree on the configuration")
+        if primary.is_running():
+            primary.client().execute_command("CLIENT", "PAUSE", 60_000, "WRITE")
+            self.wait_for_replica(primary, replica)
+        replica.client().execute_command("CLUSTER", "FAILOVER", "TAKEOVER")
         self.nodes[self.nodes.index(primary)] = replica
-        until(lambda: all(self._role_seen_by(node, replica) == "master" for node in self.nodes), "the failover")
+        until(lambda: all(self._role_seen_by(node, replica) == "master" for node in running), "the failover")
+        if primary.is_running():
+            until(lambda: self._role_seen_by(primary, primary) == "slave", "the old primary to step down")
+            primary.client().execute_command("CLIENT", "UNPAUSE")
 
     def _role_seen_by(self, observer: RedisServer, node: RedisServer) -> str | None:
         """Return `master` or `slave`, or None if the observer does not know the node."""

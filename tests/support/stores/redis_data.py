@@ -1,6 +1,5 @@
 """Key names, ACL rules and store checks that the Redis tests share."""
 
-import itertools
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
@@ -48,12 +47,6 @@ def create_user(deployment, *, acl=PUBLISHED_ACL, without=()):
     for server in getattr(deployment, "nodes", [deployment]):
         server.client().execute_command("ACL", "SETUSER", "limited", "reset", "on", ">s3cret", *granted)
     return deployment.url().replace("://", "://limited:s3cret@")
-
-
-def job_on(cluster, node, prefix="job"):
-    """Return a job name whose keys the node holds in the plain layout, which releases up to 2.2 use in a cluster."""
-    names = (f"{prefix}-{number}" for number in itertools.count())
-    return next(name for name in names if cluster.owner(runs_key(name)) is node)
 
 
 def scan(store, *jobs, since_ms=0):

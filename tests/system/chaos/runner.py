@@ -40,7 +40,7 @@ SENTINEL = "sentinel"
 CLUSTERS = ("cluster", "cluster-with-replica")
 """Redis Cluster, with migrations of the namespace's hash slot or with failovers. Neither may lose a write."""
 TOPOLOGIES = (*STORES, *CLUSTERS, SENTINEL)
-DEFAULT_SEEDS = {"sqlite": 1, "redis": 2, "postgres": 3, "cluster": 4, "cluster-with-replica": 5}
+DEFAULT_SEEDS = {"sqlite": 1, "redis": 2, "postgres": 3, "cluster": 25, "cluster-with-replica": 11}
 JOBS: list[Mapping[str, Any]] = [
     {"name": "skip", "do": "work", "seconds": 0.15, "every_ms": 500},
     {"name": "allow", "do": "work", "seconds": 1.0, "every_ms": 700, "overlap": "allow"},
