@@ -39,12 +39,6 @@ class EventLog:
         for job, target in targets.items():
             self.wait_for("success", target, job=job)
 
-    def store_wide_events(self):
-        return self.find("store_error", job=None) + self.find("store_ok", job=None)
-
-    def runners(self, job):
-        return {event.runner for event in self.find("start", job=job)}
-
     def started_slots(self, job):
         return sorted(event.slot for event in self.find("start", job=job, attempt=1))
 

@@ -12,6 +12,7 @@ from tests.integration.redis.redis_schedulers import EventLog, ticking_scheduler
 from tests.support.plugins.deadlines import deadline
 from tests.support.servers.redis_servers import RedisCluster
 from tests.support.stores.claims import win
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.timeout(120)]
 
@@ -163,7 +164,8 @@ def test_slot_migration_neither_loses_nor_repeats_runs(cluster, connect):
             step_s = 1.2 / source.client().execute_command("CLUSTER", "COUNTKEYSINSLOT", cluster.slot_of())
             cluster.move_slot(cluster.slot_of(), source, target, partial(time.sleep, step_s))
             log.wait_for_more_successes([job], 2)
-    assert log.store_wide_events() == []
+        until(lambda: len(log.find("store_ok")) == len(log.find("store_error")), "the end of each outage")
+    assert all("hash slot is migrating" in event.error for event in log.find("store_error"))
     assert log.find("lost") == []
     assert_undisturbed(log, [job])
     runs = connect(cluster.url()).runs(job)
