@@ -35,7 +35,7 @@ def test_guarantees_hold_in_bursts(dropped, effort):
 @pytest.mark.system
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("backend", ["sqlite", "redis", "postgres"])
+@pytest.mark.parametrize("backend", ["sqlite", "redis", "redis-cluster", "postgres"])
 def test_guarantees_hold_in_bursts_on_a_real_store(backend, dropped, effort, tmp_path):
     with STORES[backend].factory(tmp_path) as real_store:
         for seed in range(2 * effort):
