@@ -13,7 +13,7 @@ from leaselib import RedisStore, Scheduler
 from leaselib._leases.requests import FindJobs
 from leaselib.cli import main
 from tests.support.releases import PREVIOUS_RELEASE, RELEASE_0_9, RELEASES, extract_release
-from tests.support.servers.redis_servers import HASH_SLOTS, RedisCluster
+from tests.support.servers.redis_servers import HASH_SLOTS, RedisCluster, RedisServer
 from tests.support.servers.redis_stand_ins import command_filter, refuse_command
 from tests.support.stores.claims import claim
 from tests.support.stores.redis_data import assert_permanent, find
@@ -34,6 +34,7 @@ for job in ("done", "failed {é}", "running"):
 assert store.finish("done", now, "token", "success")
 assert store.finish("failed {é}", now, "token", "failed")
 """
+PUT = "store.put_job('a', 'mail', leaselib.Every(9))"
 SITE = """
 scheduler = leaselib.Scheduler(store, poll_interval=0.1, jitter=0)
 scheduler.handler("mail")(lambda to: 1 / (to != "failed"))
@@ -52,7 +53,7 @@ for number in range(30):
 """
 WORKER = """
 logging.disable()
-scheduler = leaselib.Scheduler(store, poll_interval=0.1, jitter=0)
+scheduler = leaselib.Scheduler(store, poll_interval=0.1, jitter=0, lease=3)
 def say(*words):
     sys.stdout.write(json.dumps(words) + "\\n")
     sys.stdout.flush()
@@ -155,8 +156,20 @@ def test_waiting_jobs_run_once_and_ended_ones_do_not(url, tmp_path, release):
     assert_only_waiting_jobs_run(url)
 
 
+def test_run_that_was_unfinished_at_the_move_is_taken_over_and_its_job_goes_on(url, tmp_path):
+    code = "store.claim('tick', store.now().replace(microsecond=0), 'token', 'old', lease=5)"
+    OldRelease(PREVIOUS_RELEASE, tmp_path).run("-c", PRELUDE + code, url)
+    move(url)
+    attempts = []
+    scheduler = Scheduler(url, jitter=0, lease=3)
+    scheduler.every(0.2, name="tick")(lambda ctx: attempts.append(ctx.attempt))
+    with scheduler:
+        until(lambda: len(attempts) >= 3, "the takeover and two more runs", 30)
+    assert attempts[:3] == [2, 1, 1]
+
+
 def test_jobs_of_a_program_that_has_never_started_an_instance_are_noticed(url, tmp_path):
-    OldRelease(PREVIOUS_RELEASE, tmp_path).run("-c", PRELUDE + "store.put_job('a', 'mail', leaselib.Every(9))", url)
+    OldRelease(PREVIOUS_RELEASE, tmp_path).run("-c", PRELUDE + PUT, url)
     move(url)
     with closing(RedisStore(url)) as store:
         assert store.jobs() == ["a"]
@@ -176,7 +189,7 @@ def test_forgotten_worker_fails_loudly_and_neither_stores_nor_repeats_a_job(url,
         until(lambda: said(output, "error"), "the old worker's error")
         old_slots, new_slots = said(output, "tick"), []
         scheduler = Scheduler(url, jitter=0)
-        scheduler.every(0.2, name="tick")(lambda ctx: new_slots.append(ctx.slot.isoformat()))
+        scheduler.every(0.2, name="tick")(lambda ctx: new_slots.append((ctx.slot.isoformat(), ctx.attempt)))
         with scheduler:
             worker.stdin.write("\n".join(CHANGES) + "\n")
             worker.stdin.flush()
@@ -185,10 +198,31 @@ def test_forgotten_worker_fails_loudly_and_neither_stores_nor_repeats_a_job(url,
             assert scheduler.store.jobs() == ["tick"]
         assert said(output, "accepted") == said(output, "mail") == []
         assert said(output, "tick") == old_slots
-        assert set(old_slots).isdisjoint(new_slots)
+        # A run that the move has caught between its claim and its end is taken over, as its second attempt.
+        assert set(old_slots).isdisjoint(slot for slot, attempt in new_slots if attempt == 1)
     finally:
         worker.kill()
         worker.communicate()
+
+
+def test_plain_url_asks_for_a_reindex_of_jobs_that_the_previous_release_has_stored_for_a_cluster(tmp_path):
+    def problems():
+        with closing(RedisStore(server.url())) as store:
+            findings = [*store._check_at_start(10), *store.diagnose()]
+        return [finding.advice for finding in findings if finding.what == "indexes"]
+
+    config = tmp_path / "redis.conf"
+    config.write_text('rename-command CLUSTER ""\n')
+    with RedisServer({"include": str(config)}) as server:
+        old, cluster_url = OldRelease(PREVIOUS_RELEASE, tmp_path), f"redis+cluster://127.0.0.1:{server.port}"
+        old.run("-c", PRELUDE + SITE, cluster_url)
+        assert [f"leaselib reindex {server.url()}" in advice for advice in problems()] == [True, True]
+        assert main(["export", server.url()]) == 1
+        assert main(["reindex", server.url()]) == 0
+        assert problems() == []
+        with pytest.raises(subprocess.CalledProcessError):
+            old.run("-c", PRELUDE + PUT, cluster_url)
+        assert_only_waiting_jobs_run(server.url())
 
 
 def test_export_leads_back_to_the_previous_release(shared_cluster, tmp_path):

@@ -8,10 +8,11 @@ import pytest
 from leaselib import At, Cron, RedisStore, StoreError
 from leaselib._leases import requests
 from leaselib.cli import _interaction, main
+from leaselib.stores.redis import _move
 from leaselib.stores.redis._errors import ACL_RULES, MOVE_ACL_RULES
 from leaselib.stores.redis._transport.router import Router
 from tests.support.servers.ports import free_port
-from tests.support.servers.redis_servers import HASH_SLOTS, RedisServer, program
+from tests.support.servers.redis_servers import HASH_SLOTS, RedisServer, program, replica_of
 from tests.support.stores.claims import due, win
 from tests.support.stores.redis_data import assert_permanent, create_user, find, put_due_job, runs_key, scan
 from tests.support.stores.wrapped_connections import wrap_connections
@@ -113,6 +114,16 @@ def test_job_that_is_gone_leaves_nothing_in_the_way_of_a_move_back(service, conn
     win(plain, due(plain), "index")
 
 
+def test_hash_that_an_old_ping_has_created_does_not_replace_a_job_in_a_move_back(service, connect):
+    plain, cluster = map(connect, urls(service))
+    fill(plain)
+    expected = everything_in(plain)
+    cluster.reindex()
+    service.client().hset(runs_key("digest"), "version", "1")
+    plain.reindex()
+    assert everything_in(plain) == expected
+
+
 class Interruption(BaseException):
     pass
 
@@ -150,7 +161,8 @@ def test_move_can_be_interrupted_after_any_command(service, connect, schemes):
                     store.reindex()
                 break
             except Interruption:
-                assert_refused(new)
+                if admin.type(store._shared.keyspace.epoch_key) != b"string":  # Only the last command follows that.
+                    assert_refused(new)
             assert store.reindex() == jobs
             assert everything_in(store) == expected, f"after {count} commands"
     assert count > 50
@@ -187,12 +199,39 @@ def test_unfinished_move_cannot_be_reversed(service, connect):
     assert cluster.reindex() == jobs
 
 
+def test_namespace_stays_closed_if_its_new_node_loses_its_data_during_the_move(service, connect, monkeypatch):
+    monkeypatch.setattr(_move, "JOBS_PER_STEP", 1)
+    old, new = urls(service)
+    fill(connect(old))
+
+    def lose_data(_):
+        service.client().delete(*service.client().keys("leaselib:{default}:*"))
+        raise Interruption
+
+    with pytest.raises(Interruption):
+        connect(new).reindex(progress=lose_data)
+    assert_refused(new)
+    assert connect(new).reindex() == 3
+
+
+def test_no_key_is_deleted_before_the_replicas_have_its_copy(service, connect):
+    old, new = urls(service)
+    jobs = fill(connect(old))
+    store = connect(new, wait_replicas=1, wait_timeout=0.05)
+    for _attempt in range(2):
+        with pytest.raises(StoreError, match="0 of 1 replicas"):
+            store.reindex()
+        assert service.client().exists("leaselib:default:acts", runs_key("digest")) == 2
+    with replica_of(service):
+        assert connect(new, wait_replicas=1).reindex() == jobs
+
+
 def test_move_continues_once_a_full_server_has_room(service, connect):
     plain, cluster = map(connect, urls(service))
     fill(plain)
     expected = everything_in(plain)
     service.client().config_set("maxmemory", "1")
-    with pytest.raises(StoreError, match="The server is full"):
+    with pytest.raises(StoreError, match=r"The server is full.*repeat this command\.$"):
         cluster.reindex()
     service.client().config_set("maxmemory", "0")
     cluster.reindex()
