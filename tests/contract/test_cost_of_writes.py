@@ -7,13 +7,15 @@ from unittest import mock
 import pytest
 
 from leaselib import At, Scheduler
+from leaselib._operations import creation_clock
 from tests.support.stores.store_registry import store_cases
 
 SHARED_STORES = [case for case in store_cases(variants=False) if case.values[0] not in ("memory", "custom")]
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("store_name", SHARED_STORES)]
 
 
-def test_new_one_offs_are_written_without_a_read(store):
+def test_new_one_offs_are_written_without_a_read(store, monkeypatch):
+    monkeypatch.setattr(creation_clock, "MAX_AGE_MS", 600_000)  # A busy machine must not make the reading too old.
     scheduler = Scheduler(store)
     with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
         assert store.put_jobs((f"mail:{user}", "mail", At("2100-01-01T00:00Z")) for user in range(2_000)) == 2_000

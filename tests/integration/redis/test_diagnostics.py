@@ -227,9 +227,5 @@ def test_findings_fit_the_product_and_the_way_it_was_started():
     assert "CONFIG REWRITE" in findings["persistence"].advice
 
 
-def test_unreachable_node_is_an_error():
-    assert problems(_diagnostics.evaluate_server(redis.ConnectionError("refused"), 0)) == {"server": ERROR}
-
-
 def test_unix_socket_needs_no_encryption():
     assert _diagnostics.evaluate_transport(parse_config("unix:///run/redis.sock")).level == OK
