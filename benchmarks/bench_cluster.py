@@ -107,8 +107,8 @@ def measure_migration(count: int) -> str:
             assert ended.acquire(timeout=TIMEOUT_S), "A long run has not succeeded."
     return (
         f"The migration of {count:,} jobs took {number(elapsed_s)} seconds, and its longest step blocked the node for "
-        f"{number(longest_s)}.\nMeanwhile {LONG_RUNS} runs held leases of {LEASE_S} seconds, of which {len(lost)} "
-        f"were lost. {calls.total() - len(calls)} calls were repeated."
+        f"{number(longest_s)} seconds.\nMeanwhile {LONG_RUNS} runs held leases of {LEASE_S} seconds, of which "
+        f"{len(lost)} were lost. {calls.total() - len(calls)} calls were repeated."
     )
 
 
