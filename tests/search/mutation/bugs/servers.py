@@ -53,10 +53,10 @@ edit(
     LeaseRules("redis"),
 )
 edit(
-    "lua_heartbeat_leaves_the_lease_index",
+    "lua_shortened_lease_stays_late_in_the_index",
     "lua",
     "index_run(runs_key, field, run)\n  end\n  call('HSET', runs_key, field, text)",
-    "if is_shortened then index_run(runs_key, field, run) end\n  end\n  call('HSET', runs_key, field, text)",
+    "if not is_shortened then index_run(runs_key, field, run) end\n  end\n  call('HSET', runs_key, field, text)",
     LeaseRules("redis"),
 )
 edit(
