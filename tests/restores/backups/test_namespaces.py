@@ -12,6 +12,7 @@ from tests.docs import pages
 from tests.restores.backups.databases import ExportFile, PostgresDatabase, check
 from tests.restores.backups.manual import EMPTIED_WITH_TABLES, PAGE, section
 from tests.restores.backups.procedures import RESTORING, RestoreOperator, restore_together
+from tests.support.stores.redis_data import find
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -83,7 +84,8 @@ class Site:
                 store.reschedule(job.name, At(store.now()))
         names = [f"{namespace}:running:{user_id}" for namespace in NAMESPACES for user_id in (1, 2)]
         until(lambda: all(job.finished for job in store.find_jobs(handler="send")), "the mails")
-        until(lambda: not store.unfinished(names), "the runs that were handed over")
+        until(lambda: not find(store, "requested"), "the queued reruns to start")
+        until(lambda: not store.unfinished(names) and not find(store, "running"), "the unfinished runs")
 
 
 class NamespaceExport(ExportFile):
