@@ -21,6 +21,8 @@ class Cause(NamedTuple):
 def overdue_cause(job: DefinedJob, missed: MissedSlots) -> Cause:
     """Return the likely cause, judging by the job's record and the last presence reports of its instances."""
     subject = "this job" if job.handler is None else f"the handler {job.handler!r}"
+    if job.unserved_queue:
+        return Cause(remedies.explain_unserved(job.unserved_queue))
     if not job.instances:
         return Cause(f"No running instance has {subject}.")
     last = max(job.instances, key=lambda instance: instance.seen)

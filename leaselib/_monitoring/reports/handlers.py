@@ -4,6 +4,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import datetime
 
+from leaselib._jobs.definitions.registry import DEFAULT_QUEUE
 from leaselib._leases.formats.limits import HandlerLimits
 from leaselib._leases.formats.presence import HANDLER_PREFIX
 from leaselib._leases.records import pause_view
@@ -37,6 +38,7 @@ class HandlerSummary:
         hung_on: The instances that start none of its jobs, because too many of its calls are hung.
         keeps_failing: Whether its jobs keep failing while they wait for later tries.
         limits: Its `concurrency` and `rate`, if it has any.
+        queue: The name of its queue.
     """
 
     name: str
@@ -55,6 +57,7 @@ class HandlerSummary:
     hung_on: tuple[str, ...]
     keeps_failing: bool = False
     limits: HandlerLimits | None = None
+    queue: str = DEFAULT_QUEUE
 
     @property
     def waits_for_limit(self) -> bool:
@@ -109,6 +112,7 @@ def handler_summaries(
             hung_on=tuple(sorted(hung_on)),
             keeps_failing=any(failing.name == name for failing in listing.failing_handlers),
             limits=fleet.limits_of_handler(name),
+            queue=fleet.queue_of_handler(name),
         )
         summaries.append(summary)
     return summaries

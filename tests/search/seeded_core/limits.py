@@ -52,10 +52,11 @@ class LimitedSite(World):
         self.calls.append(Call(attempt.record.job, instance, attempt.record.attempt, self.now_ms))
         return Work(self._duration_ms(), abort_delay_ms=10)
 
-    def add_instance(self, workers=4, **options):
+    def add_instance(self, workers=4, handlers=("mail",), **options):
         instance = self.instance(name=f"i{len(self.instances)}", workers=workers, share=None)
         options = {"lease": LEASE_MS / 1000, "heartbeat": HEARTBEAT_MS / 1000, "max_attempts": 20} | options
-        instance.add_handler("mail", **{"limits": self.limits} | options)
+        for handler in handlers:
+            instance.add_handler(handler, **{"limits": self.limits} | options)
         ended = instance.handler_ended
 
         def on_end(attempt, error):
@@ -74,10 +75,10 @@ class LimitedSite(World):
         instance.kill()
         self._end_calls(instance)
 
-    def enqueue(self, count=1):
+    def enqueue(self, count=1, handler="mail"):
         for _ in range(count):
-            self.jobs.append(f"mail:{len(self.jobs)}")
-            self.store.put_job(self.jobs[-1], "mail", At(from_ms(self.store_ms)))
+            self.jobs.append(f"{handler}:{len(self.jobs)}")
+            self.store.put_job(self.jobs[-1], handler, At(from_ms(self.store_ms)))
 
     def unfinished(self):
         states = self.store.job_states([job for job in self.jobs if job not in self.deleted], 1)
@@ -126,7 +127,7 @@ def run_history(seed):
         target = last_caller if last_caller in running and random.random() < 0.8 else random.choice(running)
         fault = random.choice(FAULTS)
         site.counts[fault] += 1
-        _inject(site, fault, target, random)
+        inject(site, fault, target, random)
         if fault in ("crash", "deploy"):
             running[running.index(target)] = site.add_instance(workers)
     deadline_ms = site.now_ms + 60_000 + len(site.jobs) * 3_000
@@ -135,7 +136,7 @@ def run_history(seed):
     return site
 
 
-def _inject(site, fault, target, random):
+def inject(site, fault, target, random):
     duration_ms = random.choice([200, 2_000, 4_000, 15_000])
     until_ms = site.now_ms + duration_ms
     if fault == "crash":
