@@ -74,7 +74,7 @@ def django_page(folder):
     project = Project(folder)
     project.run("django", "startproject", "website", ".")
     project.write("shop/__init__.py", "")
-    for containing in ("INSTALLED_APPS", "def report_sign_ups", "def is_temporary", "def sign_up"):
+    for containing in ("INSTALLED_APPS", "QUEUES", "def report_sign_ups", "def is_temporary", "def sign_up"):
         block = pages.example("django.md", containing)
         project.append(pages.file_name(block), block)
     project.append("website/settings.py", "import os\n" + mail_settings("127.0.0.1", "int(os.environ['SMTP_PORT'])"))

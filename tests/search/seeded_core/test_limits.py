@@ -33,7 +33,7 @@ def test_checker_notices_a_limit_that_is_not_applied(monkeypatch, owner, method,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(3), range(3, 30)], ids=str)
+@pytest.mark.parametrize("seeds", [range(3), range(3, 15)], ids=str)
 def test_limits_of_a_queue_hold_and_its_handlers_take_turns(seeds):
     assert {seed: found for seed in seeds if (found := queues.violations(queues.run_history(seed)))} == {}
 

@@ -1,0 +1,195 @@
+"""Every screen and the alert name a queue that has work but no instance, and none does otherwise."""
+
+import json
+import queue
+
+import pytest
+
+from leaselib import At, Scheduler
+from leaselib._engine.runtime.housekeeping.overdue import find_overdue
+from leaselib._jobs.config.queues import chosen_queues
+from leaselib._leases.formats.limits import HandlerLimits
+from leaselib._leases.formats.presence import QueueReport
+from leaselib._monitoring import unserved_queues
+from leaselib._util.suggestions import Invocation, invoked_as, suggest_worker
+from leaselib.cli import run_command
+from leaselib.stores import RunRefusedError
+from tests.support.operators.dashboard import allow_all, fetch
+from tests.support.operators.dashboards import dashboard
+from tests.support.records.job_records import HOUR, Records
+from tests.support.schedulers.fast_polling import override_timing
+
+
+class Site(Records):
+    def __init__(self, capsys):
+        super().__init__()
+        self._capsys = capsys
+
+    def start_worker(self, name, *, runs, handlers=("export",), jobs=(), **fields):
+        """Start an instance whose program has these handlers and jobs in the queue `exports`."""
+        queues = {"default": QueueReport(not runs), "exports": QueueReport(runs, handlers, jobs)}
+        self.start(name, handlers=handlers if runs else (), queues=queues, **{"group": name} | fields)
+
+    def cli(self, command):
+        self._capsys.readouterr()
+        run_command(command.split(), "memory://", self.store)
+        return " ".join(self._capsys.readouterr().out.split())
+
+    def page(self, url="/"):
+        return fetch(dashboard(self.store, authorize=allow_all), url).body
+
+    def alerts(self):
+        found = []
+        list(find_overdue(self.store, lambda: True, on_unserved=found.append))
+        return [one.name for one in found]
+
+    def names_the_queue(self):
+        """Assert that all screens and the scan agree, and return whether they report the queue."""
+        texts = self.cli("status"), self.page()
+        verdicts = {"No instance runs the queue exports" in text and "--queues=exports" in text for text in texts}
+        verdicts.add(json.loads(self.cli("status --json"))["unserved_queues"] == ["exports"])
+        verdicts.add(self.alerts() == ["exports"])
+        (verdict,) = verdicts
+        return verdict
+
+
+@pytest.fixture
+def site(capsys):
+    return Site(capsys)
+
+
+def due_job(site):
+    site.start_worker("small", runs=False)
+    site.put("export:1", At(site.now), "export")
+
+
+def dead_run(site):
+    site.run("export:1", None)
+    due_job(site)
+    site.update("export:1", due=None)
+
+
+def new_job_in_code(site):
+    site.start_worker("small", runs=False, handlers=(), jobs=("archive",))
+
+
+def job_moved_by_a_deploy(site):
+    site.start("old")
+    site.register("archive")
+    site.stop("old")
+    site.set_time(0, 0, 2)
+    site.start_worker("small", runs=False, handlers=(), jobs=("archive",), related_groups=("v1",))
+
+
+WORK = [due_job, dead_run, new_job_in_code, job_moved_by_a_deploy]
+
+
+@pytest.mark.parametrize("add_work", WORK)
+def test_queue_with_work_is_reported_after_a_minute_until_its_worker_starts(site, add_work):
+    add_work(site)
+    site.set_time(0, 0, 50)
+    assert not site.names_the_queue()
+    site.set_time(0, 1, 5)
+    assert site.names_the_queue()
+    assert site.alerts() == []  # The next one follows in an hour.
+    site.start_worker("big", runs=True, jobs=("archive",))
+    site.set_time(2)
+    assert site.alerts() == json.loads(site.cli("status --json"))["unserved_queues"] == []
+
+
+@pytest.mark.parametrize("add_work", WORK)
+def test_queue_of_the_same_name_in_another_program_hides_nothing(site, add_work):
+    add_work(site)
+    site.start_worker("blog", runs=True, handlers=("export_posts",), jobs=("archive_posts",))
+    site.set_time(0, 1, 5)
+    assert site.names_the_queue()
+
+
+def test_restart_of_the_worker_is_not_reported(site):
+    due_job(site)
+    site.start_worker("big", runs=True)
+    site.set_time(0, 5)
+    site.stop("big")
+    site.set_time(0, 5, 50)
+    assert (site.alerts(), json.loads(site.cli("status --json"))["unserved_queues"]) == ([], [])
+    site.set_time(0, 6, 5)
+    assert site.names_the_queue()
+
+
+@pytest.mark.parametrize("state", ["no job", "not due", "paused", "served by an older release"])
+def test_queue_without_waiting_work_is_not_reported(site, state):
+    site.start_worker("small", runs=False)
+    if state != "no job":
+        site.put("export:1", At(site.now + HOUR if state == "not due" else site.now), "export")
+    if state == "paused":
+        site.pause_handler("export")
+    if state == "served by an older release":
+        site.start("old", handlers=("export",))
+    site.set_time(0, 5)
+    assert not site.names_the_queue()
+
+
+def test_job_that_has_moved_to_the_queue_stays_listed_and_its_delay_names_the_queue(site):
+    job_moved_by_a_deploy(site)
+    site.set_time(1, 5)
+    (reason,) = site.scan().values()
+    assert reason.startswith("No instance runs the queue exports.")
+    assert [job["job"] for job in json.loads(site.cli("status --json"))["jobs"]] == ["archive"]
+
+
+@pytest.mark.parametrize(("add_work", "job"), [(new_job_in_code, "archive"), (job_moved_by_a_deploy, "archive")])
+def test_refused_run_names_the_queue(site, add_work, job):
+    add_work(site)
+    with pytest.raises(RunRefusedError, match="No instance runs the queue exports"):
+        site.store.run_now(job, wait=0.001)
+
+
+def test_instances_and_handlers_show_the_queues(site):
+    limits = {"export": HandlerLimits(2, None, is_throttling=True, queue="exports")}
+    site.start_worker("big", runs=True, limits=limits, related_groups=("web",))
+    site.set_time(0, 1)
+    site.start("web", group="web", queues={"default": QueueReport(True), "exports": QueueReport(True)})
+    site.start("plain", group="web", handlers=("remind",))
+    instances = json.loads(site.cli("instances --json"))["instances"]
+    queues = {"big": ["exports"], "web": ["default", "exports"], "plain": ["default"]}
+    assert {one["name"]: one["queues"] for one in instances} == queues
+    handlers = json.loads(site.cli("handlers --json"))["handlers"]
+    assert {one["handler"]: one["queue"] for one in handlers} == {"export": "exports", "remind": "default"}
+    assert "queues: default, exports" in site.cli("instances")
+    assert "in the queue exports limited to 2 at a time for the whole queue" in site.cli("handlers")
+    assert "queue exports to 2 at a time" in site.cli("status")
+    assert "Queue: <bdi>exports" in site.page("/handlers")
+    assert "Queues: <bdi>default, exports" in site.page("/instances")
+    assert "definitions differ" not in site.page("/instances")
+
+
+@pytest.mark.parametrize(
+    ("program", "target"),
+    [
+        ("leaselib", "MODULE:NAME "),
+        ("python -m leaselib", "MODULE:NAME "),
+        ("python manage.py leaselib", ""),
+        ("flask --app shop leaselib", ""),
+    ],
+)
+def test_advice_has_the_readers_own_worker_command(program, target):
+    with invoked_as(Invocation(tuple(program.split()))):
+        assert suggest_worker("mail") == f"`{program} worker {target}--queues=mail`"
+
+
+@pytest.mark.slow
+def test_worker_sends_the_alert(monkeypatch, tmp_path):
+    monkeypatch.setattr(unserved_queues, "GRACE_MS", 0)
+    scheduler, alerts = Scheduler(f"sqlite:///{tmp_path}/jobs.db", queues={"exports": {}}), queue.SimpleQueue()
+    override_timing(scheduler, overdue_scan_interval_ms=50)
+    scheduler.cron(day=1, hour=3, name="archive", queue="exports")(lambda: None)
+    scheduler.on_problem(lambda subject, text: alerts.put((subject, text)))
+    chosen_queues.add("default")
+    try:
+        with scheduler:
+            subject, text = alerts.get(timeout=30)
+    finally:
+        chosen_queues.clear()
+    assert subject == "No instance runs the queue exports"
+    assert "'archive'" in text
+    assert "worker MODULE:NAME --queues=exports`" in text
