@@ -42,7 +42,7 @@ def is_temporary(error: Exception) -> bool:
     return isinstance(error, (OSError, OperationalError)) and getattr(error, "smtp_code", 0) < 500
 
 
-@scheduler.handler(max_runtime="15min", max_workers=4)  # A stuck mail server must not occupy every thread.
+@scheduler.handler(max_runtime="15min", queue="mail")  # A stuck mail server must not occupy every thread.
 def remind(ctx: RunContext, reminder_id: UUID) -> None:
     """Send a reminder. A temporary error is tried again for eight hours, and any other sends an alert at once."""
     waiting = Reminder.objects.filter(id=reminder_id, sent_on=None)
