@@ -16,6 +16,7 @@ from leaselib.cli import run_command
 from leaselib.stores import RunRefusedError
 from tests.support.operators.dashboard import allow_all, fetch
 from tests.support.operators.dashboards import dashboard
+from tests.support.records import stored_runs
 from tests.support.records.job_records import HOUR, Records
 from tests.support.schedulers.fast_polling import override_timing
 
@@ -64,9 +65,8 @@ def due_job(site):
 
 
 def dead_run(site):
-    site.run("export:1", None)
     due_job(site)
-    site.update("export:1", due=None)
+    stored_runs.run(site.store, "export:1", "running", lease_ms=30_000)
 
 
 def new_job_in_code(site):
