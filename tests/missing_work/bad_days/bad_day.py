@@ -97,7 +97,8 @@ class Application:
         shop = SimpleNamespace(is_waiting=lambda _: True, send_reminder=self._send_reminder, mark_sent=lambda _: None)
         names = {"scheduler": self.scheduler, "shop": shop}
         exec(pages.example("recipes.md", "def add_reminder"), names)
-        exec(pages.example("retry-blocks.md", "def remind").replace("tries=5", f"tries={MAX_TRIES}"), names)
+        handler = pages.example("retry-blocks.md", "def remind").replace("tries=5", f"tries={MAX_TRIES}")
+        exec(handler.replace('queue="mail"', "max_workers=4"), names)  # Earlier releases have no queues.
         return names["add_reminder"]
 
     def _install_reminder_of_earlier_releases(self):

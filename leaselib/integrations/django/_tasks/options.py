@@ -11,7 +11,7 @@ from leaselib.integrations._hosting import read_settings
 
 _EXAMPLE = "Example: 'OPTIONS': {'max_runtime': '5min', 'shop.tasks.send_welcome': {'retry_on': OSError}}"
 _HANDLER_OPTIONS = (*OPTION_NAMES, *(Scheduler.handler.__kwdefaults__ or ()))
-_NEVER_NONE = ("lease", "heartbeat", "max_attempts", "overlap", "history_size", "log_tail", "on_store_loss")
+_NEVER_NONE = ("lease", "heartbeat", "max_attempts", "overlap", "history_size", "log_tail", "on_store_loss", "queue")
 """For these options, None is an empty value. For the others it means "none", and overrides an inherited value."""
 
 
