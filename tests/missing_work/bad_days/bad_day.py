@@ -55,6 +55,8 @@ class Application:
         self.flask = Flask(__name__)
         self.flask.config.update(LEASELIB_URL="memory://", LEASELIB_HISTORY_SIZE=HISTORY_SIZE)
         self.flask.config["LEASELIB_AROUND"] = self._note_context
+        if hasattr(RunContext, "retry_later"):  # The manual's recipe, which is used below, names this queue.
+            self.flask.config["LEASELIB_QUEUES"] = {"mail": {"concurrency": 4}}
         Jobs(self.flask)
         self.scheduler = scheduler = self.flask.extensions["leaselib"]
         if hasattr(RunContext, "retry_later"):
@@ -97,8 +99,7 @@ class Application:
         shop = SimpleNamespace(is_waiting=lambda _: True, send_reminder=self._send_reminder, mark_sent=lambda _: None)
         names = {"scheduler": self.scheduler, "shop": shop}
         exec(pages.example("recipes.md", "def add_reminder"), names)
-        handler = pages.example("retry-blocks.md", "def remind").replace("tries=5", f"tries={MAX_TRIES}")
-        exec(handler.replace('queue="mail"', "max_workers=4"), names)  # Earlier releases have no queues.
+        exec(pages.example("retry-blocks.md", "def remind").replace("tries=5", f"tries={MAX_TRIES}"), names)
         return names["add_reminder"]
 
     def _install_reminder_of_earlier_releases(self):
