@@ -132,6 +132,16 @@ def encode_result_or_raise(value: Any) -> str:
     return _encode(value, _RESULT)
 
 
+def encode_result_or_explain(value: Any) -> tuple[str | None, str | None]:
+    """Return a handler's return value as JSON text and None, or else None and why it cannot be stored."""
+    try:
+        return encode_result_or_raise(value), None
+    except ConfigurationError as error:
+        return None, str(error)
+    except BaseException as error:  # noqa: BLE001  A result never changes the outcome.
+        return None, f"Reading the {type(value).__name__} raised {type(error).__name__}."
+
+
 def encode_result(value: Any) -> str | None:
     """Return a handler's return value as JSON text, or None if it is None or cannot be stored."""
     if value is None:

@@ -59,7 +59,7 @@ def current_stack() -> Iterator[FrameType]:
     Callers loop over the frames. If a caller's loop variable held that caller's own frame, the reference cycle would
     keep the whole stack alive.
     """
-    return _walk(sys._getframe(1).f_back)
+    return walk(sys._getframe(1).f_back)
 
 
 def thread_stack(thread: threading.Thread) -> Iterator[FrameType]:
@@ -67,7 +67,7 @@ def thread_stack(thread: threading.Thread) -> Iterator[FrameType]:
     # those stacks crashes the process.
     if thread.ident is None or uwsgi_api() is not None:
         return iter(())
-    return _walk(sys._current_frames().get(thread.ident))
+    return walk(sys._current_frames().get(thread.ident))
 
 
 def main_stack() -> Iterator[FrameType]:
@@ -75,7 +75,8 @@ def main_stack() -> Iterator[FrameType]:
     return thread_stack(threading.main_thread())
 
 
-def _walk(frame: FrameType | None) -> Iterator[FrameType]:
+def walk(frame: FrameType | None) -> Iterator[FrameType]:
+    """Return a frame and its callers."""
     while frame is not None:
         yield frame
         frame = frame.f_back

@@ -1,4 +1,4 @@
-"""Commands that cannot outlive their lease: `ctx.run` and `ctx.call`.
+"""Commands that cannot outlive their lease: `ctx.run`, `ctx.call` and `subprocess=True`.
 
     instance                guard process                  command
     `supervisor` ---------> `guard` ---------------------> a session (`posix`) or a job object (`windows`)

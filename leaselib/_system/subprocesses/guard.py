@@ -76,14 +76,15 @@ class Guard:
         if self._order.terminate or self._remaining_ms() <= 0:
             self._report(Kind.ENDED, messages.encode(Ending(returncode=1, cause=self._cause_of_kill())))
             return
+        if spec.is_job and sys.platform != "win32":
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The command inherits this.
         try:
             group = self._start(spec, input_data)
         except OSError as error:
             details = (error.errno, error.strerror, error.filename, getattr(error, "winerror", None))
             self._report(Kind.REFUSED, messages.encode(details))
             return
-        # Only `ctx.call` has a result pipe. Its function has done its work when it returns.
-        ending = self._supervise(group, awaits_leftovers=not spec.result_pipe)
+        ending = self._supervise(group, spec)
         self._drain_output()
         self._report(Kind.ENDED, messages.encode(ending))
 
@@ -119,7 +120,7 @@ class Guard:
 
     # Supervision
 
-    def _supervise(self, group: ProcessGroup, *, awaits_leftovers: bool) -> Ending:
+    def _supervise(self, group: ProcessGroup, spec: CommandSpec) -> Ending:
         """Return once all processes of the command are gone.
 
         Detached processes, such as daemons, may remain if the command exits by itself. If the command is terminated or
@@ -128,13 +129,18 @@ class Guard:
         If the first process succeeds, the others may be the actual work, as after `backup &`, so `awaits_leftovers`
         waits for them. If it fails, they are probably helpers that it could not end, and must not delay the failure.
         """
+        awaits_leftovers = not spec.result_pipe  # A function, unlike a program, has done its work when it returns.
         cause: Cause = "exited"
         while group.process.returncode is None or (
             awaits_leftovers and cause == "exited" and self._keep_waiting_for_leftovers(group)
         ):
             if self._order.terminate and cause == "exited":
                 cause = "terminated"
-                group.terminate()
+                if not spec.is_job or sys.platform == "win32":
+                    group.terminate()
+                elif self._remaining_ms() > 0:
+                    with suppress(ProcessLookupError):
+                        os.kill(group.process.pid, signal.Signals[messages.INTERRUPT_SIGNAL])
             if self._remaining_ms() <= 0:
                 return self._kill(group, self._cause_of_kill(), detached=True)
             self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))

@@ -12,6 +12,8 @@ from enum import IntEnum
 from typing import IO, Any, Literal, NamedTuple
 
 _HEADER = struct.Struct("!BQ")
+INTERRUPT_SIGNAL = "SIGVTALRM"
+"""The signal for `interruption`. No service manager sends it to all its processes, unlike SIGTERM or SIGUSR1."""
 
 
 class Kind(IntEnum):
@@ -39,6 +41,8 @@ class CommandSpec(NamedTuple):
         merge_stderr: Whether the command's error output shares the pipe of its standard output.
         result_pipe: Whether the command gets a third output pipe, through which `ctx.call` receives the function's
             result. Its descriptor or handle is appended to `args`.
+        is_job: Whether the command is the process of `subprocess=True`. It ignores SIGTERM, so that a stop does not
+            affect it, and is asked to exit with `INTERRUPT_SIGNAL`.
     """
 
     args: str | list[str]
@@ -47,6 +51,7 @@ class CommandSpec(NamedTuple):
     shell: bool = False
     merge_stderr: bool = False
     result_pipe: bool = False
+    is_job: bool = False
 
 
 class Order(NamedTuple):

@@ -98,12 +98,14 @@ class Commands:
         errors: str | None = None,
         on_result: Sink | None = None,
         subject: str | None = None,
+        is_job: bool = False,
     ) -> subprocess.CompletedProcess[Any]:
         """Run a command as `RunContext.run` describes.
 
         Args:
             on_result: Receives what the command writes to a third pipe.
             subject: What a `CommandError` calls the command.
+            is_job: See `CommandSpec`.
         """
         text = bool(text or encoding or errors)  # As in subprocess.run(), either of the others implies text.
         encoding = encoding or default_encoding()
@@ -117,6 +119,7 @@ class Commands:
             shell=bool(shell),
             merge_stderr=_shares_destination(stdout, stderr),
             result_pipe=on_result is not None,
+            is_job=is_job,
         )
         input_data = _encode_input(input, text, encoding, errors)
         timeout_ms = None if timeout is None else duration_ms("timeout", timeout, min_ms=0)

@@ -1,0 +1,1 @@
+"""`subprocess=True`, with real workers and children."""

@@ -1,0 +1,134 @@
+"""At `max_runtime` or a cancellation, the function gets `Aborted`, and is killed five seconds later."""
+
+import time
+
+import pytest
+
+from tests.support.processes import has_exited
+from tests.support.waiting import until
+from tests.system.subprocess_option.projects import MARKS
+
+pytestmark = MARKS
+
+MORE_JOBS = """
+@handler(max_runtime=6)
+def hang():
+    try:
+        wait_for_go()
+    except Aborted as error:
+        notice.enqueue(error.reason)
+        raise
+
+@handler()
+def stubborn():
+    while True:
+        with contextlib.suppress(BaseException):
+            wait_for_go()
+
+class Interrupting(logging.StreamHandler):
+    def format(self, record):
+        signal.raise_signal(signal.SIGVTALRM)
+        return "logged"
+
+@handler()
+def interrupt_logging():
+    log.addHandler(Interrupting())
+    log.warning("Working")
+    note("continued")
+
+@contextlib.contextmanager
+def interrupted_commit():
+    with transaction():
+        yield
+        signal.raise_signal(signal.SIGVTALRM)
+
+@handler(around=interrupted_commit)
+def return_in_time():
+    insert("all")
+
+@handler()
+def commit_in_a_loop():
+    for number in range(100_000):
+        with transaction():
+            insert("row")
+            notice.using(delay=3600).enqueue("later")
+        if number == 3:
+            note(f"started {os.getpid()}")
+"""
+
+
+def test_function_cleans_up_at_its_limit_and_the_traceback_shows_where_it_was(served):
+    project = served("script")
+    run = project.run("hang")
+    assert (run.status, run.attempt) == ("failed", 1)
+    assert run.error == f"Aborted: Attempt 1 of job {run.job!r} should stop: it ran longer than max_runtime."
+    assert "in wait_for_go" in run.traceback
+    until(lambda: "timeout" in project.notes(), "the job that the clean-up has enqueued")
+
+
+def test_function_that_goes_on_is_killed_after_five_seconds(served):
+    project = served("script")
+    job, child = project.enqueue("stubborn"), project.started()
+    cancelled_s = time.monotonic()
+    project.client.cancel(job)
+    run = project.ended(job)
+    assert time.monotonic() - cancelled_s >= 5
+    assert has_exited(child)
+    assert (run.status, run.attempt, project.children()) == ("failed", 1, [child, child])
+    assert "ignored the request to stop" not in project.log()
+
+
+@pytest.mark.parametrize("host", ["script", "django", "flask"])
+def test_catching_aborted_gives_neither_a_success_nor_a_commit(served, host):
+    project = served(host)
+    job = project.enqueue("swallow")
+    project.started()
+    project.client.cancel(job)
+    assert (project.ended(job).status, project.rows()) == ("failed", [])
+    assert project.notes()[1:] == ["caught True cancelled"]
+
+
+def test_logging_does_not_swallow_aborted(served):
+    project = served("script")
+    assert project.run("interrupt_logging").error.startswith("Aborted")
+    assert "continued" not in project.notes()
+
+
+def test_function_that_has_returned_succeeds_with_the_commit_of_its_around(served):
+    project = served("script")
+    assert (project.run("return_in_time").status, project.rows()) == ("success", ["all"])
+
+
+@pytest.mark.parametrize(
+    ("host", "function"),
+    [
+        ("django", "set_autocommit"),  # The first step after COMMIT.
+        ("django", "write_from"),
+        ("django", "callback"),
+        ("flask", "note_commit"),
+        ("flask", "write_from"),
+    ],
+)
+def test_interruption_after_a_commit_loses_no_job(served, host, function):
+    project = served(host)
+    assert project.run("interrupt_commit", function=function).error.startswith("Aborted")
+    until(lambda: {"first", "second"} <= set(project.notes()), "both jobs")
+    assert project.rows() == ["committed"]
+    assert "continued" not in project.notes()
+    assert ("callback" in project.notes()) == (host == "django" and function != "callback")
+
+
+def test_flush_before_a_commit_is_interrupted(served):
+    project = served("flask")
+    assert project.run("interrupt_commit", function="_prepare_impl").error.startswith("Aborted")
+    assert (project.rows(), project.notes()) == ([], [])
+
+
+@pytest.mark.parametrize("host", ["django", "flask"])
+def test_loop_of_commits_is_interrupted_with_a_job_for_each_row(served, host):
+    project = served(host)
+    job = project.enqueue("commit_in_a_loop")
+    project.started()
+    project.client.cancel(job)
+    project.ended(job)
+    assert len(project.rows()) == len(list(project.client.find_jobs(handler="notice", state="waiting"))) > 3
