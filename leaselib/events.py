@@ -48,7 +48,7 @@ class Event:
 
             - `start`: the same as `RunContext.reason`.
             - `skip`: `overlap`, `late`, `missed`, `busy`, `superseded`, `repeated` or `paused`.
-            - `lost`: `refused`, `unreachable`, `timeout` or `cancelled`.
+            - `lost`: `refused`, `unreachable`, `timeout` or `cancelled`. None or `stopping` if a subprocess was killed.
             - `interrupted`: `max_attempts`, `superseded`, `stopping` or `unreachable`.
             - `failed`: `cancelled` if the run was cancelled, or `discarded` if its exception matches `discard_on`.
             - `store_error`: the kind of error.

@@ -9,6 +9,15 @@ pytestmark = MARKS
 each_host = pytest.mark.parametrize("host", ["script", "django", "flask"])
 
 MORE_JOBS = """
+import enum
+
+class Size(enum.StrEnum):
+    LARGE = "large"
+
+@handler()
+def measure(size: Size):
+    return size is Size.LARGE
+
 @handler()
 def end(how):
     if how == "unstorable":
@@ -87,6 +96,10 @@ def test_discard_on_matches_a_class_that_cannot_be_imported(served, host):
 def test_outcome_is_that_of_the_function(served, how, status, result, has_result_error):
     run = served("script").run("end", how=how)
     assert (run.status, run.attempt, run.result, bool(run.result_error)) == (status, 1, result, has_result_error)
+
+
+def test_parameter_gets_the_member_of_its_enum(served):
+    assert served("script").run("measure", size="large").result is True
 
 
 @pytest.mark.parametrize("kind", ["returns", "raises", "unstorable", "hangs"])

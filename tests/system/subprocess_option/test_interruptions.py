@@ -11,7 +11,7 @@ from tests.system.subprocess_option.projects import MARKS
 pytestmark = MARKS
 
 MORE_JOBS = """
-@handler(max_runtime=6)
+@handler(max_runtime=6, retry_on=Aborted, retry_delay=3600)
 def hang():
     try:
         wait_for_go()
@@ -59,7 +59,9 @@ def commit_in_a_loop():
 
 def test_function_cleans_up_at_its_limit_and_the_traceback_shows_where_it_was(served):
     project = served("script")
-    run = project.run("hang")
+    job = project.enqueue("hang")
+    (run,) = until(lambda: [run for run in project.client.store.runs(job) if run.ended_at], within_s=60)
+    assert project.client.view(job).state == "waiting"  # For its next try.
     assert (run.status, run.attempt) == ("failed", 1)
     assert run.error == f"Aborted: Attempt 1 of job {run.job!r} should stop: it ran longer than max_runtime."
     assert "in wait_for_go" in run.traceback

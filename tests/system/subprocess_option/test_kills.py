@@ -66,6 +66,16 @@ def test_child_that_outlasts_a_stop_is_killed_and_has_used_an_attempt(create, at
     assert (run.status, run.handovers, len(project.notes())) == (status, 0, attempts)
 
 
+def test_stop_kills_the_child_although_the_program_goes_on(create):
+    project = create("script", MORE_JOBS + "handler(name='leased', lease=600)(export)")
+    program = "from shop.jobs import *; scheduler.start(); sys.stdin.read(); scheduler.stop(0.5); time.sleep(600)"
+    with project.worker("-c", program) as worker:
+        job, child = project.enqueue("leased"), project.started()
+        worker.stdin.close()
+        until(lambda: has_exited(child), "the child's end")
+    assert (project.client.store.runs(job)[0].released, len(project.notes())) == (False, 1)
+
+
 def test_time_limit_during_a_stop_fails_the_run(create):
     project = create("script", MORE_JOBS + "handler(name='limited', max_runtime=6, lease=10)(export)")
     with project.worker(
