@@ -131,16 +131,20 @@ class Guard:
         """
         awaits_leftovers = not spec.result_pipe  # A function, unlike a program, has done its work when it returns.
         cause: Cause = "exited"
+        signal_at_remaining_ms: list[float] = []  # When to send the two signals that `interruption` expects.
         while group.process.returncode is None or (
             awaits_leftovers and cause == "exited" and self._keep_waiting_for_leftovers(group)
         ):
             if self._order.terminate and cause == "exited":
                 cause = "terminated"
-                if not spec.is_job or sys.platform == "win32":
+                if spec.is_job and sys.platform != "win32":
+                    signal_at_remaining_ms = [self._remaining_ms(), self._remaining_ms() / 10]
+                else:
                     group.terminate()
-                elif self._remaining_ms() > 0:
-                    with suppress(ProcessLookupError):
-                        os.kill(group.process.pid, signal.Signals[messages.INTERRUPT_SIGNAL])
+            if signal_at_remaining_ms and 0 < self._remaining_ms() <= signal_at_remaining_ms[0]:
+                del signal_at_remaining_ms[0]
+                with suppress(ProcessLookupError):
+                    os.kill(group.process.pid, signal.Signals[messages.INTERRUPT_SIGNAL])
             if self._remaining_ms() <= 0:
                 return self._kill(group, self._cause_of_kill(), detached=True)
             self._sleep(min(self._remaining_ms(), POLL_INTERVAL_MS))

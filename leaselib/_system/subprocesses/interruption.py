@@ -1,8 +1,12 @@
-"""Raise `Aborted` in the process of `subprocess=True`, wherever its function is, when the guard sends a signal."""
+"""Raise `Aborted` in the process of `subprocess=True`, wherever its function is, when the guard sends a signal.
+
+A second signal comes just before the kill. It halts a function that has gone on, so that the kill misses its commits.
+"""
 
 import signal
 import sys
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Collection
 from types import FrameType
 
 from leaselib._system.hosts.stack import function_of, module_of, walk
@@ -38,23 +42,25 @@ class Interruption:
             raise self._error
 
     def _on_signal(self, _number: int, frame: FrameType | None) -> None:
-        if (protected := _outermost_protected(frame)) is None:
-            self._raise()
-        else:  # Raise when that frame returns. Python calls a frame's `f_trace` only while a trace function is set.
-            protected.f_trace = lambda _frame, event, _value: self._raise() if event == "return" else None
+        if (protected := _outermost_protected(frame, _GAPS if self._error is None else ())) is None:
+            self._raise_or_halt()
+        else:  # Act when that frame returns. Python calls a frame's `f_trace` only while a trace function is set.
+            protected.f_trace = lambda _frame, event, _value: self._raise_or_halt() if event == "return" else None
             sys.settrace(lambda *_: None)
 
-    def _raise(self) -> None:
-        if self.is_wanted:
-            self.is_wanted, self._error = False, self._create_error()
+    def _raise_or_halt(self) -> None:
+        if self._error is not None:
+            threading.Event().wait()
+        elif self.is_wanted:
+            self._error = self._create_error()
             raise self._error
 
 
-def _outermost_protected(innermost: FrameType | None) -> FrameType | None:
+def _outermost_protected(innermost: FrameType | None, gaps: Collection[tuple[str, str]]) -> FrameType | None:
     protected = None
     for frame in walk(innermost):
         if function_of(frame) in _PROTECTED or module_of(frame).startswith("leaselib._operations.transactions."):
             protected = frame
-        elif protected is None and function_of(frame) in _GAPS:
+        elif protected is None and function_of(frame) in gaps:
             break
     return protected

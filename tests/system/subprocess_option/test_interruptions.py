@@ -46,13 +46,22 @@ def interrupted_commit():
 def return_in_time():
     insert("all")
 
+@scheduler.handler
+def later():
+    pass
+
+def slow_store(frame, event, _):
+    if event == "call" and frame.f_code.co_name == "write_from":
+        time.sleep(0.1)
+
 @handler()
-def commit_in_a_loop():
+def commit_in_a_loop(swallows):
+    sys.setprofile(slow_store)  # The function spends most of its time between a commit and its job.
     for number in range(100_000):
-        with transaction():
+        with contextlib.suppress(Exception if swallows else ()), transaction():
             insert("row")
-            notice.using(delay=3600).enqueue("later")
-        if number == 3:
+            later.using(delay=3600).enqueue()
+        if number == 1:
             note(f"started {os.getpid()}")
 """
 
@@ -63,7 +72,7 @@ def test_function_cleans_up_at_its_limit_and_the_traceback_shows_where_it_was(se
     (run,) = until(lambda: [run for run in project.client.store.runs(job) if run.ended_at], within_s=60)
     assert project.client.view(job).state == "waiting"  # For its next try.
     assert (run.status, run.attempt) == ("failed", 1)
-    assert run.error == f"Aborted: Attempt 1 of job {run.job!r} should stop: it ran longer than max_runtime."
+    assert run.error.startswith(f"Aborted: Attempt 1 of job {job!r} should stop: it ran longer than max_runtime.")
     assert "in wait_for_go" in run.traceback
     until(lambda: "timeout" in project.notes(), "the job that the clean-up has enqueued")
 
@@ -126,11 +135,14 @@ def test_flush_before_a_commit_is_interrupted(served):
     assert (project.rows(), project.notes()) == ([], [])
 
 
+@pytest.mark.parametrize("swallows", [False, True])
 @pytest.mark.parametrize("host", ["django", "flask"])
-def test_loop_of_commits_is_interrupted_with_a_job_for_each_row(served, host):
+def test_loop_of_commits_is_interrupted_or_killed_with_a_job_for_each_row(served, host, swallows):
     project = served(host)
-    job = project.enqueue("commit_in_a_loop")
+    earlier = {one.name for one in project.client.find_jobs(handler="later")}
+    job = project.enqueue("commit_in_a_loop", swallows=swallows)
     project.started()
     project.client.cancel(job)
     project.ended(job)
-    assert len(project.rows()) == len(list(project.client.find_jobs(handler="notice", state="waiting"))) > 3
+    stored = {one.name for one in project.client.find_jobs(handler="later")} - earlier
+    assert len(project.rows()) == len(stored) > 1
