@@ -25,6 +25,11 @@ def stubborn():
         with contextlib.suppress(BaseException):
             wait_for_go()
 
+@handler()
+def query(url):
+    import psycopg
+    psycopg.connect(url, autocommit=True).execute("SELECT pg_sleep(600)")
+
 class Interrupting(logging.StreamHandler):
     def format(self, record):
         signal.raise_signal(signal.SIGVTALRM)
@@ -97,6 +102,23 @@ def test_catching_aborted_gives_neither_a_success_nor_a_commit(served, host):
     project.client.cancel(job)
     assert (project.ended(job).status, project.rows()) == ("failed", [])
     assert project.notes()[1:] == ["caught True cancelled"]
+
+
+def test_waiting_query_is_cancelled(served):
+    psycopg = pytest.importorskip("psycopg")
+    from tests.support.servers.postgres_servers import postgres_server
+
+    project = served("script")
+    with postgres_server() as server, psycopg.connect(server.url(), autocommit=True) as connection:
+
+        def is_waiting():
+            return connection.execute("SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'").rowcount > 0
+
+        job = project.enqueue("query", url=server.url())
+        until(is_waiting, "the query", within_s=60)
+        project.client.cancel(job)
+        assert project.ended(job).status == "failed"
+        assert not is_waiting()
 
 
 def test_logging_does_not_swallow_aborted(served):
