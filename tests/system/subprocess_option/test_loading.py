@@ -26,6 +26,26 @@ def test_job_that_is_due_while_gunicorn_loads_gets_the_whole_application(create,
         until(lambda: "served" in project.notes(), "the enqueued job")
 
 
+def test_flask_application_in_a_single_script_is_loaded(create):
+    project = create("flask")
+    (project.folder / "serve.py").write_text("""
+import flask
+from leaselib.integrations.flask import Jobs
+app = flask.Flask(__name__)
+app.config.update(LEASELIB_URL="sqlite:///jobs.db", GREETING="hello")
+
+@Jobs(app).handler(subprocess=True)
+def greet():
+    return flask.current_app.config["GREETING"]
+
+if __name__ == "__main__":
+    app.extensions["leaselib"].run_forever()
+""")
+    with project.worker("serve.py"):
+        run = project.run("greet")
+    assert (run.error, run.result) == (None, "hello")
+
+
 def test_flask_application_that_a_child_cannot_load_fails_with_advice(create):
     project = create("flask")
     (project.folder / "serve.py").write_text(
