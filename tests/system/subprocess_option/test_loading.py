@@ -115,6 +115,22 @@ def test_started_scheduler_of_a_test_calls_the_function_itself(create, host):
     assert create(host).python(TEST.format(**TEST_SETUPS[host])) == "True\n"
 
 
+def test_simulation_calls_a_django_task_itself(create):
+    printed = create("django").python("""
+import os, django
+django.setup()
+from leaselib.testing import Simulation
+from shop.jobs import scheduler
+from shop.tasks import export
+with Simulation(scheduler) as simulation:
+    result = export.enqueue("returns")
+    simulation.advance(10)
+    result.refresh()
+print(result.return_value == os.getpid())
+""")
+    assert printed == "True\n"
+
+
 def test_sentry_gets_one_event_with_the_frames_and_the_cause(create):
     pytest.importorskip("sentry_sdk")
     project = create("script")
