@@ -22,10 +22,12 @@ def measure(size: Size):
 def end(how):
     if how == "unstorable":
         return object()
-    if how == "pool":
-        import multiprocessing
-        with multiprocessing.get_context("fork").Pool(1) as pool:  # It ends its processes with SIGTERM.
-            pool.apply_async(time.sleep, [600])
+    if how == "terminates":
+        for _ in range(50):  # The signal often arrives before the fork has run any code.
+            if (fork := os.fork()) == 0:
+                time.sleep(600)
+            os.kill(fork, signal.SIGTERM)
+            os.waitpid(fork, 0)
         program = subprocess.Popen(["sleep", "600"])
         program.terminate()
         return program.wait()
@@ -89,7 +91,7 @@ def test_discard_on_matches_a_class_that_cannot_be_imported(served, host):
         (0, "success", None, False),
         (3, "failed", None, False),
         ("unstorable", "success", None, True),
-        ("pool", "success", -15, False),
+        ("terminates", "success", -15, False),
         ("crash at exit", "success", "done", False),
     ],
 )
