@@ -77,7 +77,8 @@ class Guard:
             self._report(Kind.ENDED, messages.encode(Ending(returncode=1, cause=self._cause_of_kill())))
             return
         if spec.is_job and sys.platform != "win32":
-            signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The command inherits this.
+            for number in (signal.SIGTERM, signal.SIGINT):
+                signal.signal(number, signal.SIG_IGN)  # The command inherits this.
         try:
             group = self._start(spec, input_data)
         except OSError as error:

@@ -1,6 +1,7 @@
 """Raise `Aborted` in the process of `subprocess=True`, wherever its function is, when the guard sends a signal.
 
-A second signal comes just before the kill. It halts a function that has gone on, so that the kill misses its commits.
+A second signal comes just before the kill. It suspends a function that has gone on, so that the kill does not land
+inside a commit.
 """
 
 import signal
@@ -15,7 +16,10 @@ from leaselib.errors import Aborted
 
 _PROTECTED = {("django.db.transaction", "__exit__"), ("sqlalchemy.orm.session", "commit"), ("logging", "callHandlers")}
 """The functions that must finish first. A commit has yet to store its jobs, and logging would swallow the exception."""
-_GAPS = {("django.db.backends.base.base", "run_and_clear_commit_hooks"), ("sqlalchemy.orm.session", "_prepare_impl")}
+_INTERRUPTIBLE = {
+    ("django.db.backends.base.base", "run_and_clear_commit_hooks"),
+    ("sqlalchemy.orm.session", "_prepare_impl"),
+}
 """The steps of a commit that may wait for long, and lose no job if they raise: Django's callbacks, and the flush."""
 
 
@@ -27,10 +31,10 @@ class Interrupted(Aborted, KeyboardInterrupt):
 
 
 class Interruption:
-    """Raises one exception in the main thread, unless `is_wanted` has been set to False by then."""
+    """Raises one exception in the main thread, unless `may_raise` has been set to False by then."""
 
     def __init__(self, create_error: Callable[[], Interrupted]) -> None:
-        self.is_wanted = True
+        self.may_raise = True
         self._create_error = create_error
         self._error: Interrupted | None = None
         if sys.platform != "win32":
@@ -42,7 +46,7 @@ class Interruption:
             raise self._error
 
     def _on_signal(self, _number: int, frame: FrameType | None) -> None:
-        if (protected := _outermost_protected(frame, _GAPS if self._error is None else ())) is None:
+        if (protected := _outermost_protected(frame, _INTERRUPTIBLE if self._error is None else ())) is None:
             self._raise_or_halt()
         else:  # Act when that frame returns. Python calls a frame's `f_trace` only while a trace function is set.
             protected.f_trace = lambda _frame, event, _value: self._raise_or_halt() if event == "return" else None
@@ -51,16 +55,16 @@ class Interruption:
     def _raise_or_halt(self) -> None:
         if self._error is not None:
             threading.Event().wait()
-        elif self.is_wanted:
+        elif self.may_raise:
             self._error = self._create_error()
             raise self._error
 
 
-def _outermost_protected(innermost: FrameType | None, gaps: Collection[tuple[str, str]]) -> FrameType | None:
+def _outermost_protected(innermost: FrameType | None, interruptible: Collection[tuple[str, str]]) -> FrameType | None:
     protected = None
     for frame in walk(innermost):
         if function_of(frame) in _PROTECTED or module_of(frame).startswith("leaselib._operations.transactions."):
             protected = frame
-        elif protected is None and function_of(frame) in gaps:
+        elif protected is None and function_of(frame) in interruptible:
             break
     return protected

@@ -33,20 +33,21 @@ def crash(how):
 """
 
 
-def stop(project, worker, *, signals_all=False):
-    """Send SIGTERM to a worker, or like systemd to all its processes. Return once its stop has begun."""
-    for process in [*(psutil.Process(worker.pid).children(recursive=True) if signals_all else ()), worker]:
-        process.send_signal(signal.SIGTERM)
+def stop(project, worker, *, signal_to_all=None):
+    """Send SIGTERM to a worker, and like systemd a signal to all its processes. Return once its stop has begun."""
+    for process in psutil.Process(worker.pid).children(recursive=True) if signal_to_all else ():
+        process.send_signal(signal.Signals[signal_to_all])
+    worker.send_signal(signal.SIGTERM)
     until(lambda: "stopping" in project.log().lower(), "the stop")
 
 
-@pytest.mark.parametrize("signals_all", [False, True])
-def test_stop_lets_the_child_finish(create, signals_all):
+@pytest.mark.parametrize("signal_to_all", [None, "SIGTERM", "SIGINT"])
+def test_stop_lets_the_child_finish(create, signal_to_all):
     project = create("script", MORE_JOBS)
     with project.worker() as worker:
         job = project.enqueue("export1")
         project.started()
-        stop(project, worker, signals_all=signals_all)
+        stop(project, worker, signal_to_all=signal_to_all)
         project.go()
         worker.wait(30)
     assert (project.ended(job).status, len(project.notes())) == ("success", 1)

@@ -1,5 +1,7 @@
 """A child loads the application of its instance, and tests start no child."""
 
+import re
+
 import pytest
 
 from tests.support.servers.ports import free_port
@@ -20,7 +22,9 @@ def test_job_that_is_due_while_gunicorn_loads_gets_the_whole_application(create,
             "class Shop(django.apps.AppConfig):\n    name = 'shop'\n    def ready(self): time.sleep(1)"
         )
     job = project.enqueue("book", text="served")
-    with project.worker("-m", "gunicorn", "--no-control-socket", "--bind", f"127.0.0.1:{free_port()}", application):
+    (project.folder / "tuning.py").touch()
+    options = "--no-control-socket", "--config", "python:tuning", "--bind", f"127.0.0.1:{free_port()}"
+    with project.worker("-m", "gunicorn", *options, application):
         run = project.ended(job)
         assert (run.error, project.rows()) == (None, ["served"])
         until(lambda: "served" in project.notes(), "the enqueued job")
@@ -59,13 +63,66 @@ def test_flask_application_that_a_child_cannot_load_fails_with_advice(create):
 
 
 @pytest.mark.parametrize(
-    ("call", "method"), [("notice.enqueue('import')", "enqueue"), ("scheduler.start().run_now('other')", "run_now")]
+    ("call", "method"),
+    [
+        ("notice.enqueue('import')", "enqueue"),
+        ("scheduler.start().run_now('other')", "run_now"),
+        ("scheduler.put_job('first', 'notice', At(scheduler.store.now()), kwargs={'text': 'import'})", "put_job"),
+        (
+            "scheduler.put_jobs([StoredJob('a', 'notice', At(scheduler.store.now()), kwargs={'text': 'import'})])",
+            "put_jobs",
+        ),
+    ],
 )
 def test_call_on_import_is_not_repeated_by_a_child(create, call, method):
-    project = create("script", f"scheduler.every(days=3000, catch_up=0, name='other')(lambda: note('import'))\n{call}")
+    other = "scheduler.every(days=3000, catch_up=0, name='other')(lambda: note('import'))"
+    project = create("script", f"from leaselib import At, StoredJob\n{other}\n{call}")
     with project.worker("-c", "from shop.jobs import scheduler; scheduler.run_forever()"):
         assert f"would repeat this {method}()" in project.run("book", text="refused").error
         assert until(project.notes) == ["import"]
+
+
+TIMER_AND_LOGS = """
+from leaselib import At
+
+@handler()
+def set_timer():
+    scheduler.add(print, At(scheduler.store.now()), name="timer")
+
+@handler()
+def log_everywhere():
+    for name in ("quiet", "filtered", "apart", "shop"):
+        logging.getLogger(name).warning("From %s", name)
+    if os.fork() == 0:
+        log.warning("From a fork: %s", "x" * 100_000)
+        os._exit(0)
+    os.wait()
+"""
+
+
+def test_child_refuses_a_timer_that_would_end_with_it(create):
+    project = create("script", TIMER_AND_LOGS)
+    with project.worker():
+        assert "would be lost when this call ends" in project.run("set_timer").error
+
+
+def test_records_of_a_child_follow_the_logging_settings_of_its_instance(create):
+    project = create("script", TIMER_AND_LOGS)
+    program = """
+import logging
+from shop.jobs import scheduler
+logging.basicConfig(filename="root.log")
+logging.getLogger("quiet").setLevel("ERROR")
+logging.getLogger("filtered").addFilter(lambda record: False)
+logging.getLogger("apart").propagate = False
+logging.getLogger("apart").addHandler(logging.FileHandler("apart.log"))
+scheduler.run_forever()
+"""
+    with project.worker("-c", program):
+        assert project.run("log_everywhere").status == "success"
+    assert re.findall(r"From \w+", (project.folder / "root.log").read_text()) == ["From shop"]
+    assert (project.folder / "apart.log").read_text() == "From apart\n"
+    assert "From a fork" in project.log()
 
 
 def test_child_refuses_to_enqueue_into_its_own_memory_store(create):
