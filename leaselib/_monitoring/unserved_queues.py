@@ -30,9 +30,9 @@ def find_unserved_queues(store: BoundStore, fleet: Fleet, now_ms: int) -> list[U
     """Return the queues with a job in code, a due job or a dead run that no instance has been able to run of late."""
     since_ms = now_ms - GRACE_MS
     settled = [one for one in fleet.running if to_ms(one.since) <= since_ms]
-    left = [queue for one in settled for queue in queues_of(one).values() if not queue.is_run]
+    left = [queue for one in settled for queue in queues_of(one).values() if not queue.is_served]
     recent = [one for one in fleet.instances if one.alive or to_ms(one.seen) > since_ms]
-    served = [queue for one in recent for queue in queues_of(one).values() if queue.is_run]
+    served = [queue for one in recent for queue in queues_of(one).values() if queue.is_served]
     jobs = {job for queue in left for job in queue.jobs} - {job for queue in served for job in queue.jobs}
     handlers = {name for queue in left for name in queue.handlers} - {name for one in recent for name in one.handlers}
     if handlers:
@@ -47,6 +47,8 @@ def find_unserved_queues(store: BoundStore, fleet: Fleet, now_ms: int) -> list[U
     for state in store.job_states(sorted(names), 1).values():
         job = define(state, fleet)
         if not isinstance(job, DefinedJob) or job.unserved_queue is None or is_paused(job, now_ms):
+            continue
+        if fleet.handler_pauses.stopping_global_pause(job.handler or "", job.state.job, now_ms):
             continue
         is_left = job.handler in handlers if job.handler else job.state.job in jobs
         has_ended = job.state.facts.is_defined and job.state.facts.due_ms is None and not job.state.unfinished

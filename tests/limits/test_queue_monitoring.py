@@ -129,6 +129,13 @@ def test_queue_without_waiting_work_is_not_reported(site, state):
     assert not site.names_the_queue()
 
 
+def test_new_job_in_code_is_not_reported_during_a_pause_of_all_jobs(site):
+    new_job_in_code(site)
+    site.store.pause()
+    site.set_time(0, 5)
+    assert not site.names_the_queue()
+
+
 def test_job_that_has_moved_to_the_queue_stays_listed_and_its_delay_names_the_queue(site):
     job_moved_by_a_deploy(site)
     site.set_time(1, 5)

@@ -119,6 +119,7 @@ def test_percent_signs(text, expected):
         ("CRON_TZ=EST", "America/New_York"),
         ("# leaselib: max_runtim=1", "Did you mean 'max_runtime'"),
         ("# leaselib: around=os.system", "Unknown option"),
+        ("# leaselib: queue=exports", "Unknown option"),
         ("# leaselib: max_runtime=soon", "max_runtime must be"),
         ("# leaselib: heartbeat=20", "under half of lease"),
         ("# leaselib: ping=ftp://secret", "not shown"),
