@@ -263,6 +263,16 @@ def test_tasks_outlive_their_queue(simulation, queues, reported):
             assert echo.get_result(result.id).task.queue_name == reported
 
 
+def in_blank_queue():
+    return "done"
+
+
+def test_task_with_an_empty_queue_name_runs_in_the_default_queue(simulation):
+    with override_settings(TASKS={"default": {"BACKEND": BACKEND, "QUEUES": []}}):
+        blank = task(in_blank_queue, queue_name="")
+        assert after(simulation, blank.enqueue()).return_value == "done"
+
+
 def test_delayed_task_outlives_the_switch_to_time_zones(simulation):
     with override_settings(USE_TZ=False):
         result = echo.using(run_after=timezone.make_naive(simulation.now + timedelta(minutes=5))).enqueue()
