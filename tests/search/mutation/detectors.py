@@ -179,7 +179,10 @@ class FailingTest:
 
 
 class LeaseRules(FailingTest):
-    """An assertion fails in the tests of the lease rules, without the help of any other folder."""
+    """An assertion fails in the tests of the lease rules, without the help of any other folder.
 
-    def __init__(self, store="memory"):
-        super().__init__("lease_rules", store)
+    `file` shortens the search to one file of that folder.
+    """
+
+    def __init__(self, store="memory", file=""):
+        super().__init__(f"lease_rules/{file}", store)

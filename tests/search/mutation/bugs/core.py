@@ -177,7 +177,7 @@ edit(
     "if max_backoff_ms is not None:",
     "if max_backoff_ms is not None and error.transient:",
     SeededCore("L30", seeds=REJECTION_PLAN_SEEDS[:3]),
-    LeaseRules(),
+    LeaseRules(file="test_12_store_errors.py"),
 )
 
 
@@ -186,7 +186,7 @@ def successful_read_ends_a_write_outage(original, probe, now_ms):
     return original(probe, now_ms)._replace(write=False)
 
 
-@wrapper("_engine.core.jobs.stored_jobs:LoadedStoredJob.for_run", Workday("S36", first=1))
+@wrapper("_engine.core.jobs.stored_jobs:LoadedStoredJob.for_run", Workday("S36", first=6))
 def takeover_gets_the_current_arguments(original, job, record):
     return job
 

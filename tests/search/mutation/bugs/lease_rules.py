@@ -120,7 +120,7 @@ edit(
     "_leases.rules.claims:decide_new_run",
     "+ LATE_TOLERANCE_MS:",
     '+ LATE_TOLERANCE_MS and request.reason != "catch-up":',
-    LeaseRules(),
+    LeaseRules(file="test_11_late_claims.py"),
 )
 edit(
     "overlap_ignores_the_last_second_of_a_lease",

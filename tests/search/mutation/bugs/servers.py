@@ -150,7 +150,7 @@ edit(
     "sql",
     "c_late_tolerance_ms THEN 'late'",
     "c_late_tolerance_ms THEN 'start_run'",
-    LeaseRules("postgres"),
+    LeaseRules("postgres", file="test_11_late_claims.py"),
 )
 
 
