@@ -15,7 +15,9 @@ of Python and of leaselib.
 import contextlib
 import ctypes
 import dataclasses
+import gc
 import hashlib
+import importlib
 import json
 import logging
 import multiprocessing
@@ -471,7 +473,19 @@ def make_app():
     return app
 
 
+def freeze_modules(names):
+    """Import modules and hide them from the garbage collector, which would scan them again when each fork exits.
+
+    Call this before the scheduler exists, so that an exiting fork still finalizes the scheduler and its connections.
+    """
+    for name in names:
+        importlib.import_module(name)
+    gc.freeze()
+
+
 def main():
+    if "frozen_modules" in CONF:
+        freeze_modules(CONF["frozen_modules"])
     scheduler = build()
     threading.Thread(target=serve_commands, args=(scheduler,), daemon=True).start()
     with contextlib.suppress(KeyboardInterrupt):

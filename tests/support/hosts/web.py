@@ -14,9 +14,13 @@ from tests.support.programs import PROJECT_ROOT
 from tests.support.waiting import until
 
 # Python imports sitecustomize at startup, so every process of a project records its calls to start().
+# The garbage collector skips leaselib's modules, because scanning them takes a fifth of a short command's time.
 SITECUSTOMIZE = """
-import os
+import gc, os
+gc.disable()
 from leaselib import Scheduler
+gc.freeze()
+gc.enable()
 
 original_start = Scheduler.start
 
