@@ -31,7 +31,7 @@ removed: dict[str, str] = {}
 
 def is_kept(name: str) -> bool:
     if name == "PYTHONWARNINGS":
-        return deprecations.are_errors()  # A stage of .ci/release passes it to the example projects.
+        return deprecations.are_errors()  # The caller of a CI script can add filters for child processes.
     patterns = " ".join(KEPT_PATTERNS.values()).split()
     return any(fnmatchcase(name, pattern) for pattern in patterns)
 
