@@ -2,6 +2,7 @@
 
 import json
 import queue
+from unittest import mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from leaselib._jobs.config.queues import chosen_queues
 from leaselib._leases.formats.limits import HandlerLimits
 from leaselib._leases.formats.presence import QueueReport
 from leaselib._monitoring import unserved_queues
+from leaselib._util import clock
 from leaselib._util.suggestions import Invocation, invoked_as, suggest_worker
 from leaselib.cli import run_command
 from leaselib.stores import RunRefusedError
@@ -200,3 +202,20 @@ def test_worker_sends_the_alert(monkeypatch, tmp_path):
     assert subject == "No instance runs the queue exports"
     assert "'archive'" in text
     assert "worker MODULE:NAME --queues=exports`" in text
+
+
+def test_overdue_event_has_the_readers_own_worker_command(monkeypatch):
+    monkeypatch.setattr(unserved_queues, "GRACE_MS", 0)
+    scheduler, events = Scheduler("memory://", queues={"exports": {}}), queue.SimpleQueue()
+    scheduler.store._client.invocation = Invocation(("python", "manage.py", "leaselib"), needs_url=False)
+    override_timing(scheduler, overdue_scan_interval_ms=20, presence_debounce_ms=0)
+    scheduler.handler("export", queue="exports")(lambda: None)
+    scheduler.on("overdue", events.put)
+    with mock.patch.object(clock.SYSTEM, "wall_ms", return_value=clock.SYSTEM.wall_ms() - 3_600_000):
+        scheduler.enqueue("export")
+    chosen_queues.add("default")
+    try:
+        with scheduler:
+            assert "`python manage.py leaselib worker --queues=exports`" in events.get(timeout=30).error
+    finally:
+        chosen_queues.clear()
