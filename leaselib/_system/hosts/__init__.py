@@ -24,6 +24,7 @@ names, so look here when one of those packages has a new release.
 | `flask_sessions`, `sqlalchemy_writes` | the changes, commits and rollbacks of `db.session`; commits in a teardown | |
 | `web_requests` | the end of a Django or Flask request | |
 | `sqlalchemy_pools` | the size of Flask-SQLAlchemy's pools | |
+| `orphaned_queries` | | a setting of the PostgreSQL connections in a job's subprocess |
 | `flask_contexts` | | the teardown of the contexts of a handler or listener |
 | `alembic` | | the migrations that it generates |
 

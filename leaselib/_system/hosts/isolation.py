@@ -20,12 +20,14 @@ from leaselib._system.hosts.django.connections import (
 )
 from leaselib._system.hosts.flask_contexts import call_and_pop_contexts
 from leaselib._system.hosts.internals import best_effort
+from leaselib._system.hosts.orphaned_queries import end_queries_with_process
 
 __all__ = [
     "CONNECTIONS_MODULE",
     "call_and_pop_contexts",
     "call_isolated",
     "close_connections",
+    "end_queries_with_process",
     "is_framework_test",
     "keeps_connections",
     "reset_connections",

@@ -101,6 +101,46 @@ def test_child_that_the_kernel_kills_is_called_again(create, host):
     assert "The job's process was killed by SIGKILL" in project.log()
 
 
+SLEEPING_JOB = """
+@handler(max_attempts=1)
+def sleep_in_query():
+    note(f"started {os.getpid()}")
+    statement = "SELECT pg_sleep(600)"
+    if "db" in globals():
+        db.session.execute(sqlalchemy.text(statement))
+    else:
+        connection.cursor().execute(statement)
+"""
+
+
+@pytest.mark.parametrize("host", ["django", "flask"])
+def test_query_of_a_killed_child_ends_with_it(create, host):
+    psycopg = pytest.importorskip("psycopg")
+    from tests.support.servers.postgres_servers import postgres_server
+
+    project = create(host, SLEEPING_JOB)
+    with postgres_server() as server, psycopg.connect(server.url(), autocommit=True) as connection:
+        info = connection.info
+        database = {"NAME": info.dbname, "USER": info.user, "HOST": info.host, "PORT": info.port}
+        if host == "django":
+            database |= {"ENGINE": "django.db.backends.postgresql", "PASSWORD": info.password}
+            with (project.folder / "settings.py").open("a") as settings:
+                print(f"DATABASES = {{'default': {database}}}", file=settings)
+        else:
+            factory, url = project.folder / "factory.py", "postgresql+psycopg:" + server.url().partition(":")[2]
+            setup = f"app.config['SQLALCHEMY_DATABASE_URI'] = {url!r}; db.init_app(app)"
+            factory.write_text(factory.read_text().replace("db.init_app(app)", setup))
+
+        def is_waiting():
+            return connection.execute("SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'").rowcount > 0
+
+        with project.worker():
+            project.enqueue("sleep_in_query")
+            until(is_waiting, "the query", within_s=60)
+            os.kill(project.started(), signal.SIGKILL)
+            until(lambda: not is_waiting(), "the end of the query")
+
+
 @pytest.mark.parametrize("how", ["exit", 9])
 def test_child_that_always_crashes_uses_up_its_attempts_and_gets_no_later_try(create, how):
     project = create("script", MORE_JOBS)
