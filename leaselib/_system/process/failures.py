@@ -97,3 +97,18 @@ def exit_status(error: BaseException) -> int:
     if error.code is None:
         return 0
     return error.code if isinstance(error.code, int) else 1
+
+
+def call_allowing_exit[T](
+    call: Callable[..., T], *args: object, unless: Callable[[], bool] = lambda: False
+) -> T | None:
+    """Call a function, and treat `sys.exit(0)` as returning None, because a script's `main()` often ends that way.
+
+    If `unless()` is true by then, the exit propagates like any other exception.
+    """
+    try:
+        return call(*args)
+    except SystemExit as request:
+        if exit_status(request) != 0 or unless():
+            raise
+        return None

@@ -9,14 +9,14 @@ import pickle  # noqa: TID251
 import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from types import ModuleType
 from typing import IO, Any, NamedTuple
 
 from leaselib._system.process import role
-from leaselib._system.process.failures import exit_status
+from leaselib._system.process.failures import call_allowing_exit
 from leaselib._system.subprocesses.pickled_errors import pickle_error
 from leaselib.errors import ConfigurationError
 
@@ -46,13 +46,7 @@ class CallResult(NamedTuple):
     @classmethod
     def of_call(cls, func: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> CallResult:
         """Call a function. `sys.exit(0)` counts as returning None, and any other exception propagates."""
-        try:
-            result = func(*args, **kwargs)
-        except SystemExit as request:
-            if exit_status(request) != 0:
-                raise
-            result = None
-        return cls(pickle.dumps(result))
+        return cls(pickle.dumps(call_allowing_exit(partial(func, *args, **kwargs))))
 
     @classmethod
     def of_error(cls, error: BaseException) -> CallResult:
