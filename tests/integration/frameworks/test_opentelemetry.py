@@ -1,6 +1,7 @@
 """The spans that real runs export through the OpenTelemetry SDK."""
 
 import contextlib
+import os
 import socket
 import sys
 import threading
@@ -265,3 +266,42 @@ def test_discarded_run_is_no_error(scheduler, exporter):
     scheduler.enqueue("parse")
     (attempt,) = wait_for_spans(exporter, 1)
     assert (attempt.attributes["leaselib.outcome"], attempt.status.is_ok, attempt.events) == ("discarded", True, ())
+
+
+@pytest.mark.parametrize(("sees_stop", "outcome"), [(False, "discarded"), (True, "interrupted")])
+def test_span_does_not_change_what_a_discard_during_a_stop_does(exporter, sees_stop, outcome):
+    scheduler = Scheduler("memory://", around=span)
+
+    @scheduler.handler(discard_on=StockError)
+    def order(ctx):
+        scheduler.stop()
+        assert not sees_stop or ctx.signal.is_set()
+        raise StockError
+
+    with Simulation(scheduler, raise_errors=False) as simulation:
+        job = order.enqueue()
+        simulation.advance(5)
+        (run,) = simulation.store.runs(job)
+    (attempt,) = exporter.get_finished_spans()
+    assert (attempt.attributes["leaselib.outcome"], attempt.status.is_ok) == (outcome, True)
+    assert run.released == sees_stop
+
+
+def crash():
+    os._exit(3)
+
+
+def sell_out():
+    raise StockError
+
+
+@pytest.mark.slow
+@pytest.mark.system
+@pytest.mark.parametrize(("function", "outcome"), [(crash, "lost"), (sell_out, "failed")])
+def test_span_of_a_subprocess_has_the_outcome_of_its_event(scheduler, exporter, function, outcome):
+    events = []
+    scheduler.on(outcome, events.append)
+    scheduler.handler(subprocess=True)(function).enqueue()
+    until(lambda: events, f"the event {outcome}")
+    (attempt,) = wait_for_spans(exporter, 1)
+    assert (attempt.attributes["leaselib.outcome"], attempt.status.is_ok) == (outcome, False)
