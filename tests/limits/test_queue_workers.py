@@ -98,7 +98,8 @@ def shell(project, code, **options):
 @pytest.mark.parametrize(
     ("settings", "queue"),
     [
-        ("TASKS['default']['QUEUES'] = []", "exports"),
+        ("TASKS['default']['QUEUES'] = []; del LEASELIB['QUEUES']", "exports"),
+        ("TASKS['default']['QUEUES'] = []; LEASELIB['QUEUES']['exports'] = {}", "exports"),
         ("TASKS['default']['OPTIONS'] = {'shop.tasks.export': {'queue': 'mail'}}", "mail"),
     ],
 )
@@ -111,6 +112,16 @@ from leaselib.integrations.django import scheduler
 print("queue", scheduler._internals.application.handlers["shop.tasks.export"].options.queue)
 """
     assert f"queue {queue}\n" in shell(project, code)
+
+
+@pytest.mark.parametrize("queues", [[], ["default"]])
+def test_mistyped_queue_of_a_task_is_refused_with_a_suggestion(project, queues):
+    project.append("settings.py", f"TASKS['default']['QUEUES'] = {queues}")
+    project.write("shop/jobs.py", "")
+    project.write("shop/tasks.py", TASKS.replace('"mail"', '"mails"'))
+    output = shell(project, "", succeeds=False)
+    assert "InvalidTask: Queue 'mails' is not valid" in output
+    assert "Did you mean 'mail'?" in output
 
 
 def test_call_with_another_queue_warns_once_and_is_refused_if_it_would_escape_limits(project):
