@@ -75,7 +75,7 @@ def django_page(folder):
     project.run("django", "startproject", "website", ".")
     project.write("shop/__init__.py", "")
     for containing in ("INSTALLED_APPS", "QUEUES", "def report_sign_ups", "def is_temporary", "def sign_up"):
-        block = pages.example("django.md", containing)
+        block = pages.example("django.md", containing).replace("tries=10", 'tries=10, queue="mail"')  # As it advises.
         project.append(pages.file_name(block), block)
     project.append("website/settings.py", "import os\n" + mail_settings("127.0.0.1", "int(os.environ['SMTP_PORT'])"))
     project.append("website/urls.py", "from shop.views import sign_up\nurlpatterns += [path('sign-up/', sign_up)]")

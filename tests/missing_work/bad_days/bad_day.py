@@ -98,7 +98,7 @@ class Application:
         """Run the manual's code, but without its flag against sending twice, which would hide a repetition."""
         shop = SimpleNamespace(is_waiting=lambda _: True, send_reminder=self._send_reminder, mark_sent=lambda _: None)
         names = {"scheduler": self.scheduler, "shop": shop}
-        exec(pages.example("recipes.md", "def add_reminder"), names)
+        exec(pages.example("recipes.md", "def add_reminder").partition("@scheduler.handler")[0], names)
         exec(pages.example("retry-blocks.md", "def remind").replace("tries=5", f"tries={MAX_TRIES}"), names)
         return names["add_reminder"]
 
