@@ -39,6 +39,7 @@ from leaselib._leases.metadata import (
 from leaselib._leases.records import CANCELLED_PREFIX, JobState, RunRecord
 from leaselib._leases.requests import Change
 from leaselib._leases.rules.jobs import with_changes
+from leaselib._leases.rules.limits import MAX_TIME_MS
 from leaselib.schedules import At, Schedule
 
 RUN_ERROR = f"{CANCELLED_PREFIX}{RESTORE_ACTOR}: The run was unfinished in the backup, so its outcome is unknown."
@@ -58,6 +59,22 @@ def of_job(state: JobState) -> Doubt | None:
     if facts.is_stored and (facts.since_ms or 0) > found.since_ms:
         return None if is_one_off(state) or not found.slots else found._replace(due_ms=None)
     return found
+
+
+def times_in_doubt(state: JobState) -> tuple[range, ...]:
+    """Return the periods whose slots only a review may start. That of a held job's due time has no end."""
+    found = of_job(state)
+    if found is None:
+        return ()
+    periods = [range(entry.first_ms, entry.last_ms + 1) for entry in found.slots]
+    if found.due_ms is not None:
+        periods.append(range(found.due_ms, MAX_TIME_MS))
+    return tuple(periods)
+
+
+def has_slot(state: JobState, slot_ms: int) -> bool:
+    """Return whether a slot of a job is in doubt."""
+    return any(slot_ms in times for times in times_in_doubt(state))
 
 
 def is_deleted(state: JobState) -> bool:

@@ -30,6 +30,7 @@ LEFT_TO_NEXT_SUCCESS = "the next success does this work"
 LEFT_OUT = {
     "cancelled": "work whose last run or rerun was cancelled. To run it anyway, name its slot",
     "hung": "work that a hung call may still do. Restart that instance, or name the slot to run it anyway",
+    "doubt": "work that is in doubt. Release or drop it in its review",
     "older": f"any failures before the kept ones, of which there are up to {MAX_KEPT_FAILURES}. Rerun those by slot",
     "schedule": (
         "some slots cannot be determined, because the schedule is unknown, custom or has changed. They stay listed as "
