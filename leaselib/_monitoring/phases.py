@@ -10,6 +10,7 @@ from enum import StrEnum
 from typing import Literal
 
 from leaselib._jobs.fleet.members import Fleet
+from leaselib._jobs.missing import doubt
 from leaselib._jobs.missing.failed_runs import counts_as_failed
 from leaselib._jobs.missing.kinds import is_one_off
 from leaselib._jobs.one_offs import run_requests
@@ -35,6 +36,7 @@ class Phase(StrEnum):
     RETRYING = "waiting for another try"
     WAITING = "waiting"
     DISMISSED = "failed, dismissed"
+    DROPPED = "dropped in a review"
     DISCARDED = "discarded"
     CANCELLED = "cancelled"
     FINISHED = "finished"
@@ -47,7 +49,7 @@ class Phase(StrEnum):
                 return "running"
             case Phase.FAILED:
                 return "failed"
-            case Phase.DISMISSED | Phase.DISCARDED | Phase.CANCELLED | Phase.FINISHED:
+            case Phase.DISMISSED | Phase.DROPPED | Phase.DISCARDED | Phase.CANCELLED | Phase.FINISHED:
                 return "finished"
             case _:
                 return "waiting"
@@ -109,6 +111,8 @@ def _is_running(run: RunRecord, fleet: Fleet, now_ms: int) -> bool:
 def _phase_at_end(state: JobState) -> Phase:
     """Return the phase of a job that has nothing left to do, and does not count as failed."""
     newest, facts = state.newest, state.facts
+    if doubt.was_dropped(state) and (newest is None or newest.status != "success"):
+        return Phase.DROPPED
     if newest is None:
         was_missed = facts.last_skip is not None and facts.last_skip.reason == REPAIRED and not facts.has_deleted_runs
         return Phase.DISMISSED if was_missed else Phase.FINISHED

@@ -8,8 +8,7 @@ from typing import NamedTuple
 from leaselib._jobs.wording import remedies
 from leaselib._jobs.wording.remedies import NAME_CONFLICT_ADVICE, SCHEDULE_CONFLICT_ADVICE
 from leaselib._leases.metadata import format_skip_count
-from leaselib._leases.records import CANCELLED_PREFIX
-from leaselib._leases.views import Run
+from leaselib._monitoring.outcomes import Outcome, ending_of
 from leaselib._monitoring.phases import Phase
 from leaselib._monitoring.rerun_advice import advice_for
 from leaselib._monitoring.timeouts import describe_timeouts
@@ -99,12 +98,7 @@ def job_problems(job: JobView, now: datetime, *, details: bool = True) -> dict[S
 
 def last_run_was_cancelled(job: JobView) -> bool:
     """Return whether an operator has ended the job's latest run."""
-    return job.last is not None and was_cancelled(job.last)
-
-
-def was_cancelled(run: Run) -> bool:
-    """Return whether an operator has ended a run. Its status is then `failed`."""
-    return run.status == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
+    return job.last is not None and ending_of(job.last) is Outcome.CANCELLED
 
 
 def _stuck_calls(job: JobView, now: datetime) -> Iterator[Problem]:

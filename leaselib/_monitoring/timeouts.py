@@ -2,8 +2,8 @@
 
 from datetime import datetime, timedelta
 
-from leaselib._leases.records import CANCELLED_PREFIX
 from leaselib._leases.views import Attempt, Run
+from leaselib._monitoring.outcomes import Outcome, ending_of
 from leaselib._monitoring.views import JobView
 from leaselib._util.formatting import format_duration
 
@@ -53,7 +53,7 @@ def _last_known_state(run: Run, attempt: Attempt, now: datetime) -> tuple[dateti
     lease = timedelta(seconds=run.lease)
     if attempt.outcome == "expired":
         return end - lease, False  # The attempt counts as ended one lease after its last heartbeat.
-    was_cancelled = attempt.outcome == "failed" and (run.error or "").startswith(CANCELLED_PREFIX)
+    was_cancelled = attempt.outcome == "failed" and ending_of(run) is Outcome.CANCELLED
     may_not_have_returned = was_cancelled or attempt.outcome in (None, "interrupted")
     # In these cases, `end` is the present, or the time at which the store ended the run. If the lease was over by then,
     # the call may have stopped long before `end`, so judge by the lease.

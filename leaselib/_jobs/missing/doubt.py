@@ -45,6 +45,8 @@ from leaselib.schedules import At, Schedule
 RUN_ERROR = f"{CANCELLED_PREFIX}{RESTORE_ACTOR}: The run was unfinished in the backup, so its outcome is unknown."
 RELEASED_RETENTION_MS = 7 * 86_400_000
 """A finished job is kept at least this long after the release of its slots, so that a repair can still run them."""
+_DROP_MARK = "dismissed-in-review-"
+"""Starts `LAST_REQUEST_KEY` after the drop of a one-off's slot. It extends the mark that a dismissal leaves there."""
 _GUARDED_KEYS = ("version", "due", "paused", "schedule", "failures", "doubt", ranges.GUARD_KEY, LAST_REQUEST_KEY)
 
 
@@ -75,6 +77,15 @@ def times_in_doubt(state: JobState) -> tuple[range, ...]:
 def has_slot(state: JobState, slot_ms: int) -> bool:
     """Return whether a slot of a job is in doubt."""
     return any(slot_ms in times for times in times_in_doubt(state))
+
+
+def was_dropped(state: JobState) -> bool:
+    """Return whether a review has dropped a one-off's slot, and the job has had no run or new time since."""
+    mark = str(state.metadata.get(LAST_REQUEST_KEY))
+    if not mark.startswith(_DROP_MARK):
+        return False
+    last_change_ms = max(state.facts.since_ms or 0, state.newest.started_ms if state.newest else 0)
+    return last_change_ms <= int(mark.removeprefix(_DROP_MARK))
 
 
 def is_deleted(state: JobState) -> bool:
@@ -253,6 +264,8 @@ def decide_slots(
         changes |= ranges.remove(with_changes(state, changes), done)
         if has_finished and is_one_off(state) and changes.get("lost"):
             changes["failed"] = True
+    elif is_one_off(state):
+        changes[LAST_REQUEST_KEY] = f"{_DROP_MARK}{now_ms}"
     if facts.is_stored and has_finished and not remaining:
         has_missing_work = bool(with_changes(state, changes).facts.missing_ranges)
         changes["expires"] = now_ms + max(facts.retention_ms or 0, RELEASED_RETENTION_MS if has_missing_work else 0)

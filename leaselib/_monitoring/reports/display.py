@@ -5,12 +5,13 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Literal
 
-from leaselib._jobs.wording.missing_work import NOTHING_TO_REPAIR, SKIP_REASONS
+from leaselib._jobs.wording.missing_work import NOTHING_TO_REPAIR
 from leaselib._leases.metadata import LOST_REASONS, format_skip_count
 from leaselib._leases.rules import MAX_KEPT_FAILURES
 from leaselib._leases.views import Attempt, Run, Skip
 from leaselib._monitoring.failed_slots import MissingSummary
 from leaselib._monitoring.failures import INTERRUPTIONS
+from leaselib._monitoring.outcomes import Gap, Outcome, ending_of, explain_skip, verdict_on
 from leaselib._monitoring.rerun_advice import RerunAdvice, next_success_is_enough
 from leaselib._monitoring.views import JobView, LostSlotsView, ProgressView
 from leaselib._util.formatting import format_duration, format_time
@@ -82,7 +83,7 @@ def format_state(run: Run, now: datetime) -> str:
     """Describe a run's state. Omit a live lease's remaining time, which users would mistake for the time to finish."""
     lease = lease_state(run, now)
     if lease is None:
-        return run.status
+        return ending_of(run)
     if lease == "live":
         return f"running for {format_duration(age_s(run, now))}"
     return f"{lease} {format_duration(-lease_left_s(run, now))} ago"
@@ -100,13 +101,7 @@ def is_being_cancelled(run: Run) -> bool:
 
 
 def format_skip(skip: Skip, now: datetime) -> str:
-    return f"skipped slot {format_time(skip.slot, now)}: {format_skip_reason(skip)}"
-
-
-def format_skip_reason(skip: Skip) -> str:
-    slots = format_slot_count(skip.count, "skipped or lost slot")
-    streak = f" (the last of {slots} in a row)" if skip.count > 1 else ""
-    return SKIP_REASONS.get(skip.reason, skip.reason) + streak
+    return f"skipped slot {format_time(skip.slot, now)}: {explain_skip(skip.reason, skip.count)}"
 
 
 def last_harmless_skip(job: JobView) -> Skip | None:
@@ -117,8 +112,14 @@ def last_harmless_skip(job: JobView) -> Skip | None:
     return None if job.skipped is None or job.skipped.reason in LOST_REASONS else job.skipped
 
 
-def format_lost(lost: LostSlotsView, now: datetime) -> str:
-    return f"lost {format_slots(lost.first, lost.last, lost.count, now)}: {SKIP_REASONS.get(lost.reason, lost.reason)}"
+def format_lost(lost: LostSlotsView, job: JobView, now: datetime) -> str:
+    return format_gap(Gap(lost.first, lost.last, lost.count, "lost", lost.reason), job, now)
+
+
+def format_gap(gap: Gap, job: JobView, now: datetime) -> str:
+    outcome, why, _ = verdict_on(gap, job)
+    slots = format_slots(gap.first, gap.last, gap.slot_count, now)
+    return f"{slots} {outcome}: {why}" if outcome is Outcome.IN_DOUBT else f"{outcome} {slots}: {why}"
 
 
 def format_slots(first: datetime, last: datetime, count: int, now: datetime) -> str:

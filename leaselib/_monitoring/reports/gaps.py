@@ -8,26 +8,21 @@ run must not be mistaken for gaps.
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from datetime import datetime
-from typing import Literal, NamedTuple
 
 from leaselib._jobs.definitions import registry
 from leaselib._jobs.definitions.slots import schedule_of
+from leaselib._jobs.missing import doubt
 from leaselib._jobs.missing.settling import Skipped, give_reasons
 from leaselib._jobs.missing.unsettled import first_unsettled_ms
-from leaselib._jobs.wording.missing_work import SKIP_REASONS
 from leaselib._leases.enums import SkipReason
 from leaselib._leases.metadata import MissingRange
 from leaselib._leases.records import IMPORT_RUNNER, JobState
 from leaselib._leases.rules import MAX_KEPT_FAILURES
 from leaselib._leases.views import Attempt, Run
+from leaselib._monitoring.outcomes import Gap, GapKind
 from leaselib._util.clock import from_ms, to_ms
 from leaselib.schedules import At, Schedule
 
-GapKind = Literal["lost", "failed", "overlap", "skipped"]
-
-_SKIPPED = "paused, dismissed or otherwise skipped"
-_SKIPPED_OR_COVERED = "covered by a later success, paused, dismissed or otherwise skipped"
 _NOT_A_GAP = None
 """`give_reasons` gives each slot the reason of a period that contains it, and omits the slots that get this value."""
 _UNLISTED_SPARED_RUNS = 2
@@ -44,59 +39,30 @@ needed to mark the start of the complete history.
 """
 
 
-class Gap(NamedTuple):
-    """Consecutive slots that never ran, or whose failed runs have left the history.
-
-    `slot_count` stops at `MAX_SKIP_COUNT`. `kind` is for programs. People see `label`, followed by `explanation`.
-
-    | kind | label | the slots |
-    | --- | --- | --- |
-    | `lost` | lost | are listed as missing work, and never started |
-    | `failed` | failed | are listed as missing work, because their runs failed |
-    | `overlap` | skipped | passed during an earlier run |
-    | `skipped` | skipped | passed during a pause, were dismissed, or were covered by a later success |
-    """
-
-    first: datetime
-    last: datetime
-    slot_count: int
-    kind: GapKind
-    explanation: str
-
-    @property
-    def label(self) -> str:
-        """`lost`, `failed` or `skipped`."""
-        return self.kind if self.is_listed else "skipped"
-
-    @property
-    def is_listed(self) -> bool:
-        """Whether the job lists the slots as missing work."""
-        return self.kind in ("lost", "failed")
-
-
-def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int, *, covers_missed: bool = False) -> list[Gap]:
-    """Return all ranges that are listed as missing, and the other gaps after the oldest of `runs`, newest first.
+def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int) -> list[Gap]:
+    """Return all ranges that are missing or in doubt, and the other gaps after the oldest of `runs`, newest first.
 
     `runs` must be the job's most recent runs. The other gaps are derived from the current schedule, so none are found
     before a schedule change, or if the schedule is custom. They omit slots that were rerun successfully.
-    The caller says whether the job has `covers_missed`, because a stored job's record does not show that option.
     """
     gaps = []
     for missing in state.facts.missing_ranges:
         if state.facts.is_copy(missing):
             continue  # The history still has its runs.
         kind: GapKind = "failed" if missing.has_run else "lost"
-        gaps.append(_gap(missing, kind, SKIP_REASONS.get(missing.reason, _SKIPPED)))
+        gaps.append(_gap(missing, kind, missing.reason))
+    if in_doubt := doubt.of_job(state):
+        run_slots = {to_ms(run.slot) for run in runs}
+        gaps += [
+            _gap(span, "doubt") for span in in_doubt.slots if span.slot_count > 1 or span.first_ms not in run_slots
+        ]
     schedule = schedule_of(state)
     if schedule is not None:
-        explanation = _SKIPPED_OR_COVERED if covers_missed else _SKIPPED
-        gaps += _unlisted_gaps(state, schedule, sorted(runs, key=lambda run: run.slot), now_ms, explanation)
+        gaps += _unlisted_gaps(state, schedule, sorted(runs, key=lambda run: run.slot), now_ms)
     return sorted(gaps, reverse=True)
 
 
-def _unlisted_gaps(
-    state: JobState, schedule: Schedule, runs: list[Run], now_ms: int, explanation: str
-) -> Iterator[Gap]:
+def _unlisted_gaps(state: JobState, schedule: Schedule, runs: list[Run], now_ms: int) -> Iterator[Gap]:
     """Yield the slots after each of the runs, given oldest first, that have no run and are not listed as missing."""
     since_ms = _derivable_since_ms(state, runs)
     if since_ms is None:
@@ -104,6 +70,7 @@ def _unlisted_gaps(
     end_ms = _settled_before_ms(state, schedule, now_ms)
 
     listed = [range(missing.first_ms, missing.last_ms + 1) for missing in state.facts.missing_ranges]
+    listed += doubt.times_in_doubt(state)
     repaired_slots = _repaired_slots(runs)
     is_exclusive = registry.overlap_of(state.metadata) != "allow"
     following_slots = [to_ms(run.slot) for run in runs[1:]] + [end_ms]
@@ -123,8 +90,7 @@ def _unlisted_gaps(
                 periods.append((_times_of(attempt, now_ms), "overlap"))
 
         for span in give_reasons(schedule, first_ms, before_ms - 1, periods):
-            kind: GapKind = "overlap" if span.reason == "overlap" else "skipped"
-            yield _gap(span, kind, SKIP_REASONS.get(kind, explanation))
+            yield _gap(span, "overlap", "overlap") if span.reason == "overlap" else _gap(span, "skipped")
 
 
 def _derivable_since_ms(state: JobState, runs: list[Run]) -> int | None:
@@ -163,8 +129,8 @@ def _repaired_slots(runs: list[Run]) -> list[int]:
     return sorted(slots)
 
 
-def _gap(span: MissingRange | Skipped, kind: GapKind, explanation: str) -> Gap:
-    return Gap(from_ms(span.first_ms), from_ms(span.last_ms), span.slot_count, kind, explanation)
+def _gap(span: MissingRange | Skipped, kind: GapKind, reason: str = "") -> Gap:
+    return Gap(from_ms(span.first_ms), from_ms(span.last_ms), span.slot_count, kind, reason)
 
 
 def _times_of(attempt: Attempt, now_ms: int) -> range:

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from leaselib._leases.requests import GetRun
 from leaselib._leases.views import Run
-from leaselib._monitoring.reports.display import format_skip_reason, last_harmless_skip
-from leaselib._monitoring.reports.gaps import CONTEXT_RUNS, Gap, GapKind, find_gaps
-from leaselib._monitoring.rerun_advice import success_covers_missed
+from leaselib._monitoring.outcomes import Gap, GapKind
+from leaselib._monitoring.reports.display import last_harmless_skip
+from leaselib._monitoring.reports.gaps import CONTEXT_RUNS, find_gaps
 from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.errors import StoreError
@@ -19,7 +19,7 @@ from leaselib.stores import Store
 class History(NamedTuple):
     """A job's latest runs and its *gaps*, which are ranges of slots with no run to show. Both are newest first.
 
-    A gap can be older than all these runs if the job lists it as missing work.
+    A gap can be older than all these runs if the job lists it as missing or in doubt.
     """
 
     runs: Sequence[Run]
@@ -38,14 +38,14 @@ def read_history(store: Store, job: JobView, limit: int, now: datetime, timeout:
         raise state
     # Read the runs after the record. Otherwise a slot that starts between the two reads would look like a gap.
     runs = store.runs(job.name, limit + CONTEXT_RUNS, timeout=timeout)
-    gaps = find_gaps(state, runs, to_ms(now), covers_missed=success_covers_missed(job))
+    gaps = find_gaps(state, runs, to_ms(now))
     skip = last_harmless_skip(job)
     # Add the last recorded skip if `find_gaps` could not derive it, for example because the schedule is custom.
     if skip is not None and not _is_accounted_for(skip.slot, runs, gaps):
         kind: GapKind = "overlap" if skip.reason == "overlap" else "skipped"
-        gaps.append(Gap(skip.slot, skip.slot, 1, kind, format_skip_reason(skip)))
+        gaps.append(Gap(skip.slot, skip.slot, 1, kind, skip.reason, skip.count))
     if len(runs) > limit:  # The older runs were read only as context, so their gaps are not shown.
-        gaps = [gap for gap in gaps if gap.is_listed or gap.last > runs[limit - 1].slot]
+        gaps = [gap for gap in gaps if gap.is_listed or gap.kind == "doubt" or gap.last > runs[limit - 1].slot]
     return History(runs[:limit], sorted(gaps, reverse=True))
 
 

@@ -3,11 +3,18 @@
 from datetime import datetime
 
 from leaselib._jobs.definitions.slots import read_schedule
+from leaselib._monitoring.outcomes import Outcome, ending_of
 from leaselib._monitoring.phases import Phase
 from leaselib._monitoring.problems import Status, job_problems, last_run_was_cancelled
 from leaselib._monitoring.reports.display import is_being_cancelled, lease_state
 from leaselib._monitoring.views import JobView
 from leaselib.schedules import At
+
+_STATUS_OF_ENDING = {
+    Outcome.SUCCESS: Status.SUCCESS,
+    Outcome.DISCARDED: Status.DISCARDED,
+    Outcome.CANCELLED: Status.CANCELLED,
+}
 
 
 def status_of(job: JobView, now: datetime) -> Status:
@@ -34,7 +41,7 @@ def _status_of_phase(job: JobView, now: datetime) -> Status:
             return Status.FAILED
         case Phase.RETRYING:
             return Status.RETRYING
-        case Phase.DISMISSED:
+        case Phase.DISMISSED | Phase.DROPPED:
             return Status.DISMISSED
         case Phase.DISCARDED:
             return Status.DISCARDED
@@ -61,11 +68,7 @@ def _status_between_runs(job: JobView) -> Status:
     """Return the outcome of the job's last run, unless that says nothing about the work to come."""
     if job.last is None or job.waiting_one_off or job._phase is Phase.LIMITED:
         return Status.WAITING
-    if job.last.status == "success":
-        return Status.SUCCESS
-    if was_discarded(job):
-        return Status.DISCARDED
-    return Status.CANCELLED if last_run_was_cancelled(job) else Status.WAITING  # The failure has been dismissed.
+    return _STATUS_OF_ENDING.get(ending_of(job.last), Status.WAITING)  # Any other failure has been dismissed.
 
 
 def describe_outcome(job: JobView, status: Status) -> str | None:
@@ -77,6 +80,8 @@ def describe_outcome(job: JobView, status: Status) -> str | None:
             return Status.CANCELLED.label
         case Status.WAITING | Status.SUCCESS | Status.DISMISSED if is_cancelled_one_off(job):
             return Status.CANCELLED.label
+        case Status.DISMISSED if job._phase is Phase.DROPPED:
+            return Phase.DROPPED
         case Status.DISMISSED if job.last is None:
             return "missed, dismissed"
         case Status.WAITING if job._phase is Phase.LIMITED:
@@ -91,11 +96,6 @@ def is_cancelled_one_off(job: JobView) -> bool:
     """Return whether `cancel` has withdrawn a one-off in code, by giving it a time before the start of its override."""
     schedule = read_schedule(job.schedule)
     return job.rescheduled is not None and isinstance(schedule, At) and schedule.when < job.rescheduled.since
-
-
-def was_discarded(job: JobView) -> bool:
-    """Return whether a job shows the error of a run that `discard_on` has matched."""
-    return job.last_error is not None and not job.failed and not job.next_try
 
 
 def is_stored_one_off(job: JobView) -> bool:

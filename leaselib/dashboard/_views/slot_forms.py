@@ -3,48 +3,27 @@
 from datetime import datetime
 
 from leaselib._leases.views import Run
+from leaselib._monitoring.outcomes import Actions, Gap, verdict_on
 from leaselib._monitoring.reports.display import CANCEL_WARNING
-from leaselib._monitoring.reports.gaps import Gap
-from leaselib._monitoring.views import JobView
 from leaselib._util.clock import to_ms
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._snapshots import is_one_off
 from leaselib.dashboard._views.components import absolute_time, note
-from leaselib.dashboard._views.forms import hidden, toolbar, zone_name
+from leaselib.dashboard._views.forms import hidden, zone_name
 from leaselib.dashboard._views.job_forms import DISMISS_NOTE, JobForms
 
 REPETITION_NOTE = "This slot is not listed as failed or lost. If its work has been done, a rerun repeats it."
 NEXT_TRY_NOTE = "If the run has ended by then, and the one-off is waiting for its next try, the job is deleted."
 
 
-def is_missing(job: JobView, slot: datetime) -> bool:
-    """Return whether a job lists one of its slots as failed or lost."""
-    return slot in job.failed_slots or any(lost.first <= slot <= lost.last for lost in job.lost)
-
-
-def run_toolbar(forms: JobForms, run: Run) -> Html | None:
-    """Return the forms that apply to a finished run."""
-    slot = run.rerun_of or run.slot
-    # A one-off's failed run that is not listed as missing gets no form. A later try may have replaced it, as after
-    # `retry_later`, or it may have been rerun or dismissed.
-    is_replaced_try = is_one_off(forms.job) and run.status != "success" and not is_missing(forms.job, slot)
-    return None if is_replaced_try else slot_toolbar(forms, slot)
-
-
-def slot_toolbar(forms: JobForms, slot: datetime) -> Html | None:
-    return toolbar(*single_slot_forms(forms, slot).values())
-
-
-def single_slot_forms(forms: JobForms, slot: datetime) -> dict[str, Html | None]:
+def single_slot_forms(forms: JobForms, slot: datetime, actions: Actions) -> dict[str, Html | None]:
     """Return the forms that rerun or dismiss a slot, by action."""
-    if forms.job.removed:
-        return {}
-    return _forms(forms, hidden("slot", to_ms(slot)), is_listed=is_missing(forms.job, slot))
+    return _forms(forms, hidden("slot", to_ms(slot)), actions)
 
 
 def gap_forms(forms: JobForms, gap: Gap) -> dict[str, Html | None]:
     """Return the forms for one slot of a gap in the history, by action. A missed one-off has them in the toolbar."""
-    if forms.job.removed or forms.job.missed:
+    if forms.job.missed:
         return {}
     # The default is the gap's first slot, because a gap can still grow while its form is open.
     choice = hidden("slot", to_ms(gap.first))
@@ -54,13 +33,15 @@ def gap_forms(forms: JobForms, gap: Gap) -> dict[str, Html | None]:
             "Time of one slot from ", first, " to ", last, ", in ", zone_name(), ". Leave empty for the first."
         )
         choice = join(choice, hidden("last", to_ms(gap.last)), forms.time_field("time", label))
-    return _forms(forms, choice, is_listed=gap.is_listed)
+    return _forms(forms, choice, verdict_on(gap, forms.job).actions)
 
 
-def _forms(forms: JobForms, choice: Html, *, is_listed: bool) -> dict[str, Html | None]:
+def _forms(forms: JobForms, choice: Html, actions: Actions) -> dict[str, Html | None]:
+    if actions == "none":
+        return {}
     job = forms.job
     hang = forms.hang_warning()
-    if not is_listed:
+    if actions == "repeat":
         latest = hidden("latest", 0 if job.last is None else to_ms(job.last.slot))
         return {"rerun": forms.form("rerun", choice, latest, note(REPETITION_NOTE), hang)}
     return {

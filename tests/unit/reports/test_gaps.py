@@ -3,7 +3,6 @@
 import pytest
 
 from leaselib._jobs.definitions.registry import StoredDefinition
-from leaselib._jobs.wording.missing_work import SKIP_REASONS
 from leaselib._leases.records import IMPORT_RUNNER, JobState, RunRecord
 from leaselib._leases.run_input import RunInput
 from leaselib._monitoring.reports.gaps import find_gaps
@@ -75,12 +74,12 @@ def test_each_gap_says_why_its_slots_have_no_run():
     late = job_states.run(MINUTE_MS, started_ms=3 * MINUTE_MS, ended_ms=4 * MINUTE_MS)
     state = job_states.job(due=11 * MINUTE_MS, lost=[job_states.lost(6, 8, "busy")])
     found = find_gaps(state, [run(9), late.to_run()], job_states.NOW)
-    skipped = (1, "skipped", "paused, dismissed or otherwise skipped")
-    assert {to_ms(gap.first) // MINUTE_MS: (gap.slot_count, gap.kind, gap.explanation) for gap in found} == {
+    skipped = (1, "skipped", "")
+    assert {to_ms(gap.first) // MINUTE_MS: (gap.slot_count, gap.kind, gap.reason) for gap in found} == {
         2: skipped,
-        3: (2, "overlap", SKIP_REASONS["overlap"]),
+        3: (2, "overlap", "overlap"),
         5: skipped,
-        6: (3, "lost", SKIP_REASONS["busy"]),
+        6: (3, "lost", "busy"),
         10: skipped,
     }
 
