@@ -1,8 +1,8 @@
 """Tell apart the errors of a recurring job's failed slots.
 
 A row of failures lists each job under its last error. Suppose that a job fails at 09:00 with a KeyError, and at 10:00
-with a timeout. Its row is that of the timeout, so dismissing the row must keep 09:00, and the screens must show the
-KeyError elsewhere.
+with a timeout. Its row is that of the timeout, so dismissing or rerunning the row must keep 09:00, and the screens must
+show the KeyError elsewhere.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,6 +13,7 @@ from leaselib._jobs.missing import edits
 from leaselib._jobs.missing.kinds import is_repaired_by_one_run
 from leaselib._jobs.missing.review import Review
 from leaselib._jobs.missing.work import MissingWork
+from leaselib._leases.metadata import MAX_SKIP_COUNT
 from leaselib._leases.records import JobState
 from leaselib._monitoring.failed_slots import JOBS_PER_BATCH, MAX_REVIEWED_JOBS
 from leaselib._monitoring.failures import (
@@ -81,6 +82,18 @@ def split_slots(review: Review, key: str, now_ms: int) -> SlotSplit:
         return SlotSplit("failures", [], 0)
     kept = max(len(others), review.work(now_ms).failed_count - len(in_row))
     return SlotSplit(in_row if kept else "failures", others, kept)
+
+
+def slots_of_row(review: Review, key: str) -> tuple[int, ...] | None:
+    """Return the missing slots that have the error of a row, or None if one run does the work of them all."""
+    state = review.state
+    if is_repaired_by_one_run(state):
+        return None
+    errors = dict.fromkeys(islice(MissingWork(state, part="lost").slots(), MAX_SKIP_COUNT), MISSED)
+    errors |= dict.fromkeys(islice(MissingWork(state, part="failed").slots(), MAX_SKIP_COUNT), UNKNOWN)
+    errors |= {run.original_ms: failure_of_run(run).error for run in review.open_failures}
+    matching = {error for error in set(errors.values()) if is_in_group(key, state.facts.handler, error)}
+    return tuple(sorted(slot_ms for slot_ms, error in errors.items() if error in matching))
 
 
 def may_have_hidden_slots(record: JobState) -> bool:

@@ -16,17 +16,18 @@ HANDLER_ROUTES: dict[Tab, str] = {
 
 
 class ListSelection(NamedTuple):
-    """The part of the job list that a viewer has asked for."""
+    """The part of the job list that a viewer has asked for. `handler` applies only to the filter `lost`."""
 
     job_filter: JobFilter = "all"
     search: str = ""
     page_number: int = 1
+    handler: str = ""
 
     def url(self, page_number: int) -> str:
         # Omit `filter=all` only if another field remains, because a URL without fields opens the home page.
         is_implied = self.job_filter == "all" and (self.search or page_number > 1)
         job_filter = "" if is_implied else self.job_filter
-        return _list_url("./", {"filter": job_filter, "q": self.search}, page_number)
+        return _list_url("./", {"filter": job_filter, "handler": self.handler, "q": self.search}, page_number)
 
 
 class UpcomingSelection(NamedTuple):

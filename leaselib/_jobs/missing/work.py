@@ -23,7 +23,7 @@ from itertools import groupby
 from typing import Literal
 
 from leaselib._jobs.missing import ranges
-from leaselib._leases.metadata import MAX_SKIP_COUNT
+from leaselib._leases.metadata import MAX_SKIP_COUNT, MissingRange
 from leaselib._leases.records import JobState
 from leaselib._leases.rules import MIN_TIME_MS
 from leaselib._leases.rules.jobs import with_changes
@@ -72,6 +72,16 @@ class MissingWork:
         entries = [entry for span in self._spans for entry in span.until(last_ms)]
         state = with_changes(self.state, ranges.replace(self.state.facts, entries))
         return MissingWork(state, (slot_ms for slot_ms in self.open_slots if slot_ms <= last_ms))
+
+    def only(self, slots: Iterable[int]) -> MissingWork:
+        """Return the part of this work that has the given slots."""
+        chosen = {slot_ms for slot_ms in slots if slot_ms in self}
+        entries = []
+        for span in self._spans:
+            entries += [MissingRange(ms, ms, span.entry.reason, 1) for ms in sorted(chosen) if span.has(ms)]
+        return MissingWork(
+            with_changes(self.state, ranges.replace(self.state.facts, entries)), self.open_slots & chosen
+        )
 
     @property
     def known_count(self) -> int:

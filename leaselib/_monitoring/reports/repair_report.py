@@ -8,6 +8,7 @@ from typing import NamedTuple
 from leaselib._leases.metadata import MAX_SKIP_COUNT
 from leaselib._leases.records import optional_time
 from leaselib._monitoring.failures import INTERRUPTIONS, cause_key, error_line
+from leaselib._monitoring.outcomes import Outcome
 from leaselib._monitoring.reports.display import LEFT_OUT, pluralize
 from leaselib._operations.repair.execution import RepairResult
 from leaselib._operations.repair.job_plan import JobPlan, Rule, Wait
@@ -180,7 +181,8 @@ def plan_footnotes(rows: list[PlanRow]) -> list[str]:
 def describe_totals(result: RepairResult) -> str:
     """Return text such as `3 done, 1 failed`."""
     queued = f", {result.queued:,} queued or running" if result.queued else ""
-    return f"{result.done:,} done, {result.failed.total():,} failed{queued}"
+    discarded = f"{result.discarded:,} {Outcome.DISCARDED}, " if result.discarded else ""
+    return f"{result.done - result.discarded:,} done, {discarded}{result.failed.total():,} failed{queued}"
 
 
 def describe_result(result: RepairResult) -> list[str]:
