@@ -1,6 +1,6 @@
 """Decide what is wrong with a job, and what to do about it. The CLI, the dashboard and alerts present the result."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from enum import IntEnum, auto
 from typing import NamedTuple
@@ -101,6 +101,12 @@ def last_run_was_cancelled(job: JobView) -> bool:
     return job.last is not None and ending_of(job.last) is Outcome.CANCELLED
 
 
+def advise_on_stuck_runs(jobs: Iterable[JobView]) -> str:
+    """Name the instances of the jobs' unfinished runs, and say what to do if those runs are stuck."""
+    runners = sorted({run.runner for job in jobs for run in job.unfinished})
+    return f"The run is on {' or '.join(runners)}. {remedies.STUCK_RUN}" if runners else remedies.STUCK_RUN
+
+
 def _stuck_calls(job: JobView, now: datetime) -> Iterator[Problem]:
     if job.unfinished and job.versions and not job.has_instance:
         return  # Its instances are gone, so no call is left to wait for, and `_deployment_problems` has the cause.
@@ -115,9 +121,9 @@ def _stuck_calls(job: JobView, now: datetime) -> Iterator[Problem]:
         restart = remedies.advise_ending_hung_calls([*job.hung_calls_on, *job.hung_on])
         yield Problem(Status.HUNG if has_hung_call else Status.BEHIND_HUNG_CALLS, summary, restart)
     if not has_hung_call and any(describe_timeouts(job, run, now) for run in job.unfinished):
-        yield Problem(Status.TIMED_OUT, "a run has exceeded max_runtime", remedies.STUCK_RUN)
+        yield Problem(Status.TIMED_OUT, "a run has exceeded max_runtime", advise_on_stuck_runs([job]))
     if job.blocked_since:
-        yield Problem(Status.BLOCKED, "blocked by an unfinished run", remedies.STUCK_RUN, job.blocked_since)
+        yield Problem(Status.BLOCKED, "blocked by an unfinished run", advise_on_stuck_runs([job]), job.blocked_since)
 
 
 def _failures_to_start(job: JobView, *, details: bool) -> Iterator[Problem]:

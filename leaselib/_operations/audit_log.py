@@ -22,9 +22,9 @@ from leaselib._util.clock import from_ms
 
 MAX_OPERATOR_ENTRIES = 500
 RETENTION_NOTE = (
-    f"The store keeps the last {MAX_OPERATOR_ENTRIES} actions of operators. It keeps the application's runs, "
-    f"cancellations and deletions while they are among the last {MAX_AUDIT_ENTRIES} entries, and the last "
-    f"{MAX_AUDIT_ENTRIES} of its other calls."
+    f"The store keeps the last {MAX_OPERATOR_ENTRIES} actions of operators. It keeps the application's runs and "
+    f"cancellations while they are among the last {MAX_AUDIT_ENTRIES} entries, and the last {MAX_AUDIT_ENTRIES} of its "
+    "other calls. The log omits the application's calls of enqueue(), put_job(), delete_job() and purge()."
 )
 _ROUTINE_ACTIONS = ("run", "cancel", "delete")
 _LIMITS = {

@@ -7,6 +7,9 @@ from typing import NamedTuple
 
 from leaselib._leases.formats.decoding import optional, required
 
+EARLY_START = "early start"
+"""The `selection` of the `reschedule` with which `run_now` starts a waiting one-off."""
+
 
 class ActionRecord(NamedTuple):
     """An operator action. It is both an audit log entry and a notification to the running instances."""
@@ -69,7 +72,8 @@ class AuditEntry:
         until: The end of a timed pause.
         schedule: The new schedule override, or None for a reset.
         previous: The schedule that a change has replaced, or that of a cancelled one-off.
-        selection: Which jobs a bulk action covers, such as `handler remind`. None if it covers all jobs.
+        selection: Which jobs a bulk action covers, such as `handler remind`. None if it covers all jobs. It is
+            `early start` for the `reschedule` with which `run_now` starts a waiting one-off.
     """
 
     at: datetime

@@ -172,7 +172,7 @@ class HandlerRow:
     def describe_status(self) -> str:
         """Return the label of `status`. If not all jobs were read, a handler without work may have no finished jobs."""
         if self.status is Status.WAITING and not self.waiting.value:
-            return "idle or in doubt"
+            return "nothing scheduled"  # This is also true of any held jobs that were not read.
         return "idle" if self.status is Status.FINISHED and self.total is None else self.status.label
 
     def describe_size(self) -> str:

@@ -28,6 +28,7 @@ def preview_page(
     such warning if the old or the new schedule is that of a one-off.
     """
     is_reset = not submission.typed("schedule")
+    verb = "Reset" if is_reset else "Change"
     slots = [element("li", relative_time(slot, now)) for slot in preview.next_runs]
     summary = [
         ("Current", schedule_label(preview.old)),
@@ -44,10 +45,10 @@ def preview_page(
     snapshot = hidden_fields(snapshot_in(submission.fields))
     form = forms.bare_form("reschedule", hidden("schedule", "" if is_reset else preview.new), snapshot)
     content = join(
-        heading(join("Change the schedule of ", job_link(submission.job))),
+        heading(join(f"{verb} the schedule of ", job_link(submission.job))),
         warning,
         definition_list(summary),
         element("div", form, class_="act confirm"),
         element("p", "Nothing has been changed yet. ", element("a", "Back to the job", href=job_url(submission.job))),
     )
-    return Page(title="Change schedule", tab="./", content=content)
+    return Page(title=f"{verb} schedule", tab="./", content=content)

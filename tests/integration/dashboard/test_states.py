@@ -359,7 +359,7 @@ def test_handler_whose_jobs_a_restore_holds_is_neither_active_nor_paused(shop, m
         monkeypatch.setattr(survey, "SAMPLE_LIMIT", 5)
     assert badges(shop.page("/handlers")) == ["101 in doubt"]
     assert "101 jobs in doubt after a restore" in shop.cli("handlers")
-    state = "idle or in doubt" if is_large else "in doubt"
+    state = "nothing scheduled" if is_large else "in doubt"
     assert f"remind (handler) - {state}" in shop.cli("status")
     assert badges(shop.page())[-1] == (state if is_large else "101 in doubt")
     for text in (shop.page().text, shop.cli("status")):
