@@ -767,7 +767,7 @@ def test_no_signal_holds_a_receiver_weakly(site):
     receivers = []
     for signal in vars(flask.signals).values():
         receivers += getattr(signal, "receivers", {}).values()
-    assert web_requests._begin in receivers
+    assert web_requests.begin in receivers
     weakly_held = [receiver() for receiver in receivers if isinstance(receiver, weakref.ref)]
     assert [function for function in weakly_held if function.__module__.startswith("leaselib")] == []
 

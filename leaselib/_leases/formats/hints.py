@@ -1,6 +1,6 @@
-"""The text of a hint, which tells the dedicated workers that the web request which has stored a job has ended.
+"""The text of a hint, which tells the dedicated workers that the web request or job which has stored a job has ended.
 
-A worker then does what the web process does for itself: it ends the slot's default jitter, and polls. That is all that
+A worker then does what that process does for itself: it ends the slot's default jitter, and polls. That is all that
 a hint can do. The job comes from the store and passes every check, so no text starts a job that is not due.
 """
 

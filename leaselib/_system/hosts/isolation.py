@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextvars import Context
 from importlib import import_module
 
+from leaselib._system.hosts import web_requests
 from leaselib._system.hosts.django.async_orm import own_thread_for_async_queries
 from leaselib._system.hosts.django.commands import is_django_test
 from leaselib._system.hosts.django.connections import (
@@ -24,10 +25,12 @@ from leaselib._system.hosts.orphaned_queries import end_queries_with_process
 
 __all__ = [
     "CONNECTIONS_MODULE",
+    "begin_request",
     "call_and_pop_contexts",
     "call_isolated",
     "close_connections",
     "end_queries_with_process",
+    "end_request",
     "is_framework_test",
     "keeps_connections",
     "reset_connections",
@@ -43,6 +46,9 @@ reset_connections = close_stale_django_connections
 
 close_connections = close_django_connections
 """Close this thread's connections, because it may have no next call."""
+
+begin_request, end_request = web_requests.begin, web_requests.take_callbacks
+"""Let a call of a handler count as a web request, so that the jobs which it enqueues start promptly after it."""
 
 is_framework_test = is_django_test
 """Return whether a framework's tests are running."""

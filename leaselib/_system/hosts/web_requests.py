@@ -3,6 +3,8 @@
 A request ends when the server closes its response, so after a stream, and after any commit in a middleware or teardown.
 Django's ASGI handler gives each request a thread of its own, for its signals and for all of its synchronous code.
 
+A call of a handler counts as a request too. The engine reports its beginning and its end.
+
 Some ends are never reported, such as that of Flask's `send_file()`. The thread's next request then drops the items.
 
 This module uses only documented signals.
@@ -21,8 +23,12 @@ MAX_ITEMS = 100
 _PURPOSE = "start a request's jobs as soon as it has ended"
 
 
+type Callbacks = dict[Callable[[list[Any], Any], None], list[Any]]
+"""Functions with their items. Each is called with its items, and with the job that has ended, or None for a view."""
+
+
 class _ThreadState(threading.local):
-    callbacks: dict[Callable[[list[Any]], None], list[Any]] | None = None  # None outside a request.
+    callbacks: Callbacks | None = None  # None outside a request.
 
 
 _thread = _ThreadState()
@@ -34,14 +40,14 @@ def watch() -> None:
     django = loaded_module("django.core.signals")
     if django is not None and django not in _watched:
         with best_effort("Django", _PURPOSE):
-            django.request_started.connect(_begin)
+            django.request_started.connect(begin)
             django.request_finished.connect(_end)
             _watched.add(django)
     flask = loaded_module("flask")  # Under lazy imports, `flask.signals` may not be loaded yet.
     # Look for a signal, because another thread may still be importing the package.
     if flask is not None and flask not in _watched and hasattr(flask, "request_finished"):
         with best_effort("Flask", _PURPOSE):
-            flask.request_started.connect(_begin, weak=False)  # A weak reference's cleanup can raise at exit.
+            flask.request_started.connect(begin, weak=False)  # A weak reference's cleanup can raise at exit.
             flask.request_finished.connect(_end_on_close, weak=False)
             _watched.add(flask)
 
@@ -51,7 +57,7 @@ def is_open() -> bool:
     return _thread.callbacks is not None
 
 
-def pass_at_end[T](callback: Callable[[list[T]], None], item: T) -> None:
+def pass_at_end[T](callback: Callable[[list[T], Any], None], item: T) -> None:
     """Try to call a function once at the end of the request, with all of its items. Outside a request, do nothing."""
     if _thread.callbacks is not None:
         items = _thread.callbacks.setdefault(callback, [])
@@ -59,14 +65,20 @@ def pass_at_end[T](callback: Callable[[list[T]], None], item: T) -> None:
             items.append(item)
 
 
-def _begin(*_sender: object, **_extra: object) -> None:
+def begin(*_sender: object, **_extra: object) -> None:
+    """Begin a request in this thread."""
     _thread.callbacks = {}
 
 
-def _end(**_extra: object) -> None:
+def take_callbacks() -> Callbacks:
+    """End this thread's request, and return the functions that must now be called."""
     callbacks, _thread.callbacks = _thread.callbacks, None
-    for callback, items in (callbacks or {}).items():
-        callback(items)
+    return callbacks or {}
+
+
+def _end(**_extra: object) -> None:
+    for callback, items in take_callbacks().items():
+        callback(items, None)
 
 
 def _end_on_close(_app: object, response: Any, **_extra: object) -> None:

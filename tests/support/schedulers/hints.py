@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from unittest import mock
 
 from leaselib import Scheduler
+from leaselib._engine.core.stored_poll import hinted_jobs
 from leaselib._leases.formats.hints import Hint
 from leaselib._system.hosts import web_requests
 from tests.support.waiting import until
@@ -16,7 +17,7 @@ RARE_POLLS = {"poll_interval": "1h", "heartbeat": "1h", "lease": "3h"}
 @contextmanager
 def request():
     """Let the block be a web request."""
-    web_requests._begin()
+    web_requests.begin()
     try:
         yield
     finally:
@@ -60,14 +61,15 @@ class Worker:
 def dedicated_worker(url, **options):
     worker = Worker(url, **options)
     engine = worker.scheduler.start()._internals.launcher.runtime
-    end_jitter = engine.end_jitter
+    end_jitter = hinted_jobs.end_jitter
 
-    def record_hint(name, slot_ms):
-        end_jitter(name, slot_ms)
-        worker.hinted.append(name)
+    def record_hint(core, name, slot_ms, now_ms):
+        end_jitter(core, name, slot_ms, now_ms)
+        if core is engine.coordinator.core:
+            worker.hinted.append(name)
 
     thread = threading.Thread(target=worker.scheduler.run_forever)
-    with mock.patch.object(engine, "end_jitter", record_hint):
+    with mock.patch.object(hinted_jobs, "end_jitter", record_hint):
         thread.start()
         try:
             until(lambda: "leaselib-hints" in leaselib_threads(), "the thread for hints")

@@ -1,7 +1,7 @@
-"""Start a job without the rest of its default jitter, once the web request that has enqueued it has ended.
+"""Start a job without the rest of its default jitter, once the web request or job that has enqueued it has ended.
 
-The default jitter gives a caller a moment to save the job's rows, and a request that has ended needs no more time.
-Its slot is then *prompt*. Only the request's process and the dedicated workers that get its hint know that, so other
+The default jitter gives a caller a moment to save the job's rows, and a caller that has ended needs no more time. The
+job's slot is then *prompt*. Only the caller's process and the dedicated workers that get its hint know that, so other
 instances still wait out the jitter.
 """
 

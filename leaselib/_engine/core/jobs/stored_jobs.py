@@ -91,6 +91,13 @@ class LoadedStoredJob(PlannedJob):
         fresh_kwargs = StoredDefinition.decode(self.definition).kwargs
         return self.bound._replace(call=replace(call, kwargs=fresh_kwargs))
 
+    def makes_same_call(self, other: StoredDefinition) -> bool:
+        if other.handler != self.bound.name:
+            return False
+        own_kwargs, other_kwargs = (StoredDefinition.decode(text).kwargs for text in (self.definition, other.encode()))
+        ignored = dict.fromkeys(getattr(self.bound.call.func, "bookkeeping_arguments", ()))
+        return own_kwargs | ignored == other_kwargs | ignored
+
     def stays_due_if_refused(self, following_ms: int | None) -> bool:
         return following_ms is None  # The last slot, such as a one-off's, waits for the end of a pause or another run.
 

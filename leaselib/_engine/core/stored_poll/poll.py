@@ -5,6 +5,7 @@ handlers and the jobs with a dead run. If needed, it also asks for the running j
 back, the next rounds also load the waiting jobs to correct their due times. See `setback`.
 
 A *scan* loads about as many due jobs of one handler as can start soon. If more are due, it continues between rounds.
+A job that has just been enqueued gets a scan of its handler between rounds too.
 
 `io.recurring` documents the methods that have no docstring here.
 """
@@ -13,7 +14,6 @@ from leaselib._engine.core.polls import InstancePoll
 from leaselib._engine.core.shared_state import CoreState
 from leaselib._engine.core.state.job import LoadedJob
 from leaselib._engine.core.stored_poll.due_jobs import DueJobs
-from leaselib._engine.core.stored_poll.pause_reading import read_handler_pauses
 from leaselib._engine.core.stored_poll.setback import SetbackPass
 from leaselib._engine.core.stored_poll.unfinished_jobs import AbandonedJobs, RunningJobs
 from leaselib._engine.core.timing import Timing
@@ -63,13 +63,12 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
     def due_ms(self, now_ms: int) -> int | None:
         if not self._core.handlers:
             return None
-        return now_ms if self._due.scans_to_continue() else super().due_ms(now_ms)
+        return now_ms if self._core.enqueued or self._due.scans_to_continue() else super().due_ms(now_ms)
 
     def tick(self, now_ms: int) -> None:
         if self._core.handlers:
             super().tick(now_ms)
-            for scan in self._due.scans_to_continue():
-                scan.scan(now_ms)
+            self._due.scan_between_rounds(now_ms)
 
     # What a round asks
 
@@ -77,9 +76,6 @@ class StoredJobPoll(InstancePoll[FoundJobs]):
         self._started_late = late_ms > self._interval_ms
         self._abandoned.allow_for_suspension(self._core.health.main.overslept_ms(late_ms, now_ms))
         self._due.start_round(now_ms)
-        # Read the pauses after the due jobs. In the other order, a handler could be paused and a job stored between the
-        # two reads, and that job would start despite the pause.
-        read_handler_pauses(self._core)
         if self._may_have_missed_running_jobs():
             self._running.read()
         self._setback_pass.step()

@@ -1,0 +1,94 @@
+"""Decide which dedicated worker looks for a hinted job. `_leases.formats.hints` explains hints.
+
+Every worker gets every hint, but only one can start the job. So each ranks the workers that have the handler by a
+digest of the hint and the worker, which gives the same order everywhere. The first looks for the job at once. The
+second looks a moment later, in case the first has died or has no free thread. The others leave it to their next poll.
+
+The workers know each other from their presence reports. If their lists differ, a job may be looked for twice, or only
+by the next poll.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from functools import partial
+
+from leaselib._engine.core.io.outbox import Query
+from leaselib._engine.core.io.timers import TimerQueue
+from leaselib._engine.core.jobs.prompt_starts import end_jitter
+from leaselib._engine.core.shared_state import CoreState
+from leaselib._leases.formats.decoding import skip_invalid
+from leaselib._leases.formats.entries import Entry, EntryKind, short_digest
+from leaselib._leases.formats.hints import Hint
+from leaselib._leases.formats.presence import HANDLER_PREFIX, InstanceInfo
+from leaselib._leases.requests import FindJobs, FoundJobs, ListEntries
+from leaselib._leases.rules import MAX_TIME_MS, MIN_TIME_MS
+
+DELAYS_MS = (0, 100)
+"""When the first and the second worker look."""
+REFRESH_MS = 5_000
+"""While hints arrive, the reports are read this often. After twice that time, each worker counts itself as first."""
+
+
+class HintedJobs:
+    """The hints that one instance has received."""
+
+    def __init__(self, core: CoreState) -> None:
+        self._core = core
+        self.timers: TimerQueue[Hint] = TimerQueue()
+        self._own_key = ""
+        self._rivals: dict[str, set[str]] = {}  # By `InstanceInfo.key`, the handlers of each other worker.
+        self._rivals_until_ms = self._refresh_due_ms = 0
+
+    def add(self, hints: Iterable[Hint], now_ms: int) -> None:
+        """End the jitter of the hinted jobs, and plan to look for those that fall to this instance."""
+        core = self._core
+        own_hints = [hint for hint in hints if hint.handler in core.handlers]
+        if not own_hints or core.stopping:
+            return
+        for hint in own_hints:
+            if hint.job:
+                end_jitter(core, hint.job, hint.slot_ms, now_ms)
+            if (rank := self._rank(hint, now_ms)) < len(DELAYS_MS):
+                self.timers.push(hint, now_ms + DELAYS_MS[rank])
+        if now_ms >= self._refresh_due_ms and core.health.main.is_healthy:
+            self._refresh_due_ms = now_ms + REFRESH_MS
+            since_ms = core.store_ms(now_ms) - core.presence_interval_ms * 3 // 2  # Older reports are overdue.
+            core.outbox.send(Query(ListEntries(EntryKind.INSTANCES, since_ms), self._on_reports))
+
+    def tick(self, now_ms: int) -> None:
+        """Have the handlers of the hints that are due scanned. Call this before the poll's own `tick`."""
+        core = self._core
+        hints = Counter(self.timers.pop_due(now_ms))
+        if not hints or core.stopping or core.health.main.is_down:
+            return
+        for hint, count in hints.items():
+            if not hint.job and MIN_TIME_MS <= hint.slot_ms <= MAX_TIME_MS:
+                request = FindJobs("due", hint.handler, min_ms=hint.slot_ms, max_ms=hint.slot_ms, limit=count + 1)
+                core.outbox.send(Query(request, partial(self._on_unnamed_jobs, count)))
+        # Do not name the jobs to the scan. It would load them ahead of older due jobs, and trust the hint's handler.
+        core.poll_stored_jobs({hint.handler: "" for hint in hints})
+
+    def _rank(self, hint: Hint, now_ms: int) -> int:
+        """Return how many workers go ahead of this one. None does if only this one may start the handler's jobs."""
+        limiter = self._core.limiters.get(hint.handler)
+        if now_ms >= self._rivals_until_ms or (limiter is not None and limiter.may_have_turn()):
+            return 0
+        text = f"{hint.handler} {hint.job} {hint.slot_ms} "
+        own_digest = short_digest(text + self._own_key)
+        rivals = (key for key, handlers in self._rivals.items() if hint.handler in handlers)
+        return sum(short_digest(text + key) < own_digest for key in rivals)
+
+    def _on_reports(self, entries: list[Entry], now_ms: int) -> None:
+        self._own_key = self._own_key or self._core.report().key
+        self._rivals_until_ms = now_ms + 2 * REFRESH_MS
+        self._rivals = {}
+        for report in skip_invalid(InstanceInfo.decode, entries):
+            if report.takes_hints and not report.stopped and report.key != self._own_key:
+                hung = {key.removeprefix(HANDLER_PREFIX) for key in report.blocked}
+                self._rivals[report.key] = set(report.handlers) - hung
+
+    def _on_unnamed_jobs(self, hint_count: int, found: FoundJobs, now_ms: int) -> None:
+        """End their jitter, unless there are more jobs than hints. Some then belong to requests that may be open."""
+        if len(found.jobs) <= hint_count:
+            for slot_ms, name in found.jobs:
+                end_jitter(self._core, name, slot_ms, now_ms)

@@ -1,0 +1,107 @@
+"""The end of a handler ends the default jitter of the jobs that it has enqueued, unless that would flood the store."""
+
+import threading
+from contextlib import contextmanager
+from unittest import mock
+
+import pytest
+
+from leaselib import At, Scheduler
+from tests.support.waiting import until
+
+
+@contextmanager
+def watching(scheduler):
+    """Start a scheduler, and yield the jobs whose jitter it has ended, and the hints that it has sent."""
+    prompt, hints = [], []
+    with scheduler:
+        scheduler._internals.launcher.start_if_pending()
+        engine = scheduler._internals.launcher.runtime
+        end_jitter = engine.end_jitter
+
+        def record(name, slot_ms):
+            prompt.append(name)
+            end_jitter(name, slot_ms)
+
+        with (
+            mock.patch.object(engine, "end_jitter", record),
+            mock.patch.multiple(scheduler.store, _has_hints=True, _send_hints=hints.extend),
+        ):
+            yield prompt, hints
+
+
+def start_now(scheduler, handler, **kwargs):
+    """Store a job whose jitter has passed."""
+    scheduler.put_job("first", handler, At("2020-01-01T00:00Z"), kwargs=kwargs)
+
+
+def test_each_step_of_a_chain_is_prompt_and_needs_no_hint():
+    scheduler, names, has_ended = Scheduler("memory://"), [], threading.Event()
+
+    @scheduler.handler
+    def step(left):
+        if left:
+            names.append(step.enqueue(left - 1))
+        else:
+            has_ended.set()
+
+    with watching(scheduler) as (prompt, hints):
+        start_now(scheduler, "step", left=3)
+        until(lambda: has_ended.is_set() and len(prompt) == 3)
+    assert (set(prompt), hints) == (set(names), [])
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_jitter_lasts_until_the_handler_has_ended(fails):
+    scheduler, names, may_end = Scheduler("memory://"), [], threading.Event()
+    scheduler.handler("mail")(lambda: None)
+
+    @scheduler.handler
+    def order():
+        scheduler.enqueue("mail", delay="1h")
+        names.append(scheduler.enqueue("mail"))
+        may_end.wait(10)
+        assert not fails
+
+    with watching(scheduler) as (prompt, _):
+        start_now(scheduler, "order")
+        until(lambda: names)
+        assert prompt == []
+        may_end.set()
+        assert until(lambda: prompt) == names
+
+
+def test_job_in_code_sends_a_hint_for_a_handler_that_runs_elsewhere():
+    scheduler, names = Scheduler("memory://"), []
+
+    @scheduler.every(days=1)
+    def nightly():
+        names.append(scheduler.enqueue("export"))
+
+    with watching(scheduler) as (prompt, hints):
+        scheduler.run_now("nightly")
+        (hint,) = until(lambda: hints)
+    assert names[0] in hint
+    assert prompt == []
+
+
+@pytest.mark.parametrize("call", ["enqueue", "put_job"])
+@pytest.mark.parametrize("arguments", [{}, {"order": 7, "states": ("paid", "sent")}])
+def test_job_that_enqueues_itself_with_the_same_arguments_keeps_its_jitter(call, arguments):
+    scheduler, others = Scheduler("memory://"), []
+    scheduler.handler("other")(lambda **kwargs: None)
+
+    @scheduler.handler
+    def poll(**kwargs):
+        if others:
+            return
+        if call == "enqueue":
+            poll.enqueue(**dict(reversed(arguments.items())))
+        else:
+            scheduler.put_job("again", "poll", At(scheduler.store.now()), kwargs=arguments)
+        others.append(scheduler.enqueue("other", kwargs=arguments))
+
+    with watching(scheduler) as (prompt, hints):
+        start_now(scheduler, "poll", **arguments)
+        until(lambda: prompt)
+    assert (prompt, hints) == (others, [])
