@@ -25,6 +25,7 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.json import normalize_json
 
 from leaselib import At, ConfigurationError, StoreError
+from leaselib._engine.core import build_job
 from leaselib._engine.runtime.notifications.listeners import Listeners
 from leaselib._jobs.config.options import OPTION_NAMES
 from leaselib.testing import Simulation
@@ -159,6 +160,17 @@ def test_result_before_and_after_the_run(simulation):
     assert result.return_value == [[[1, "two"]], {"ctx": {"3": None}, "task": 4, "args": 5}]
     assert (result.errors, result.worker_ids) == ([], ["instance-1"])
     assert result.started_at == result.last_attempted_at <= result.finished_at
+
+
+def test_task_that_enqueues_itself_is_recognized_despite_its_times(simulation):
+    def enqueue(*args):
+        simulation.advance(seconds=1)
+        with mock.patch.object(scheduler, "_start_after_request") as start:
+            echo.enqueue(*args)
+        return start.call_args.args[0].definition
+
+    running = build_job(scheduler._internals.application.handlers, "job", enqueue(1).encode(), "version")
+    assert (running.makes_same_call(enqueue(1)), running.makes_same_call(enqueue(2))) == (True, False)
 
 
 def test_large_argument_and_return_value(simulation):
