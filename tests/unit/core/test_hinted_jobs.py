@@ -5,7 +5,8 @@ from collections import Counter
 import pytest
 
 from leaselib import At
-from leaselib._engine.core.stored_poll.hinted_jobs import REFRESH_MS
+from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
+from leaselib._engine.core.stored_poll.hinted_jobs import MAX_WAITING_HINTS, REFRESH_MS
 from leaselib._leases.formats.hints import Hint
 from leaselib._util.clock import from_ms
 from tests.support.harness import World
@@ -14,10 +15,13 @@ from tests.support.harness import World
 class Site:
     """Dedicated workers that all get each hint."""
 
-    def __init__(self, count, **handler_options):
+    def __init__(self, count, poll_ms=1_000, **handler_options):
         self.world = World()
         self.enqueued_ms = {}
-        self.workers = [self.world.instance(name=f"worker{number}") for number in range(count)]
+        timing, names = Timing(stored_poll_interval_ms=poll_ms), [f"worker{number}" for number in range(count)]
+        self.workers = [
+            self.world.instance(name=name, workers=InstanceSettings(name, WorkerCapacity(4), timing)) for name in names
+        ]
         for worker in self.workers:
             worker.coordinator.core.is_listening = True
             worker.add_handler("send", jitter=None, **handler_options)
@@ -103,13 +107,38 @@ def test_worker_that_reports_that_it_takes_no_hints_is_left_out(change):
     assert site.longest_delay_ms() < 25
 
 
-def test_first_hint_after_a_quiet_time_does_not_wait_for_workers_that_have_gone():
+def test_free_worker_does_not_wait_for_a_rare_poll_when_the_others_have_just_filled_up():
+    site = Site(4, poll_ms=60_000, heartbeat=60, lease=300)
+    for worker in site.workers[1:]:
+        worker.coordinator.core.capacity.reserved = 4
+    site.stream(4, gap_ms=2_000)
+    assert 125 < site.longest_delay_ms() < 1_025
+
+
+def test_rare_hints_cause_one_claim_each():
+    site = Site(8)
+    claims_before = len(site.world.sent("claim"))
+    site.stream(5, gap_ms=3 * REFRESH_MS)
+    assert site.longest_delay_ms() < 25
+    assert len(site.world.sent("claim")) - claims_before < 10
+
+
+def test_flood_of_foreign_hints_causes_a_limited_number_of_queries():
+    site = Site(1)
+    (worker,), before = site.workers, len(site.world.sent("find_jobs"))
+    hints = [Hint("send", "", slot_ms) for slot_ms in range(10 * MAX_WAITING_HINTS)]
+    worker.decide(lambda now_ms: [worker.coordinator.hinted_jobs.add(hints, now_ms) for _ in range(2)])
+    site.world.advance(100)
+    assert len(site.world.sent("find_jobs")) - before < MAX_WAITING_HINTS + 10
+
+
+def test_first_hint_after_a_quiet_time_hardly_waits_for_workers_that_have_gone():
     site = Site(6)
     while len(site.listeners) > 1:
         site.listeners.pop().stop()
     site.world.advance(2 * REFRESH_MS)
     site.stream(1)
-    assert site.longest_delay_ms() < 25
+    assert site.longest_delay_ms() < 125
 
 
 def test_workers_that_lack_the_handler_are_left_out():

@@ -71,6 +71,15 @@ def test_jitter_lasts_until_the_handler_has_ended(fails):
         assert until(lambda: prompt) == names
 
 
+def test_job_that_enqueues_several_lets_the_other_workers_help():
+    scheduler = Scheduler("memory://")
+    mail = scheduler.handler("mail")(lambda: None)
+    scheduler.handler("newsletter")(lambda: [mail.enqueue() for _ in range(3)])
+    with watching(scheduler) as (prompt, hints):
+        start_now(scheduler, "newsletter")
+        until(lambda: len(hints) == len(prompt) == 3)
+
+
 def test_job_in_code_sends_a_hint_for_a_handler_that_runs_elsewhere():
     scheduler, names = Scheduler("memory://"), []
 
@@ -104,4 +113,5 @@ def test_job_that_enqueues_itself_with_the_same_arguments_keeps_its_jitter(call,
     with watching(scheduler) as (prompt, hints):
         start_now(scheduler, "poll", **arguments)
         until(lambda: prompt)
-    assert (prompt, hints) == (others, [])
+    assert prompt == others
+    assert [hint for hint in hints if others[0] not in hint] == []

@@ -2,10 +2,10 @@
 
 Every worker gets every hint, but only one can start the job. So each ranks the workers that have the handler by a
 digest of the hint and the worker, which gives the same order everywhere. The first looks for the job at once. The
-second looks a moment later, in case the first has died or has no free thread. The others leave it to their next poll.
+second looks a moment later, in case the first has died or has no free thread. The others look after a second, for which
+their next poll normally suffices.
 
-The workers know each other from their presence reports. If their lists differ, a job may be looked for twice, or only
-by the next poll.
+The workers know each other from their presence reports. If their lists differ, two may look at once, or none.
 """
 
 from collections import Counter
@@ -23,10 +23,12 @@ from leaselib._leases.formats.presence import HANDLER_PREFIX, InstanceInfo
 from leaselib._leases.requests import FindJobs, FoundJobs, ListEntries
 from leaselib._leases.rules import MAX_TIME_MS, MIN_TIME_MS
 
-DELAYS_MS = (0, 100)
-"""When the first and the second worker look."""
+DELAYS_MS = (0, 100, 1_000)
+"""When the first worker looks, the second, and all others."""
+MAX_WAITING_HINTS = 500
+"""Further hints are dropped, because any program can send them. The polls find their jobs."""
 REFRESH_MS = 5_000
-"""While hints arrive, the reports are read this often. After twice that time, each worker counts itself as first."""
+"""While hints arrive, the reports are read this often. After twice that time, no worker counts as later than second."""
 
 
 class HintedJobs:
@@ -45,11 +47,13 @@ class HintedJobs:
         own_hints = [hint for hint in hints if hint.handler in core.handlers]
         if not own_hints or core.stopping:
             return
-        for hint in own_hints:
+        for hint in own_hints[: MAX_WAITING_HINTS - len(self.timers)]:
             if hint.job:
                 end_jitter(core, hint.job, hint.slot_ms, now_ms)
-            if (rank := self._rank(hint, now_ms)) < len(DELAYS_MS):
-                self.timers.push(hint, now_ms + DELAYS_MS[rank])
+            last_rank = len(DELAYS_MS) - 1 if now_ms < self._rivals_until_ms else 1
+            delay_ms = DELAYS_MS[min(self._rank(hint), last_rank)]
+            if delay_ms < core.timing.stored_poll_interval_ms:
+                self.timers.push(hint, now_ms + delay_ms)
         if now_ms >= self._refresh_due_ms and core.health.main.is_healthy:
             self._refresh_due_ms = now_ms + REFRESH_MS
             since_ms = core.store_ms(now_ms) - core.presence_interval_ms * 3 // 2  # Older reports are overdue.
@@ -68,10 +72,10 @@ class HintedJobs:
         # Do not name the jobs to the scan. It would load them ahead of older due jobs, and trust the hint's handler.
         core.poll_stored_jobs({hint.handler: "" for hint in hints})
 
-    def _rank(self, hint: Hint, now_ms: int) -> int:
+    def _rank(self, hint: Hint) -> int:
         """Return how many workers go ahead of this one. None does if only this one may start the handler's jobs."""
         limiter = self._core.limiters.get(hint.handler)
-        if now_ms >= self._rivals_until_ms or (limiter is not None and limiter.may_have_turn()):
+        if limiter is not None and limiter.may_have_turn():
             return 0
         text = f"{hint.handler} {hint.job} {hint.slot_ms} "
         own_digest = short_digest(text + self._own_key)
