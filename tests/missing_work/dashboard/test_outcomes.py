@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 from contextlib import closing
 from datetime import timedelta
 
@@ -152,8 +153,8 @@ def kill_own_process():
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def exceed_time_limit(ctx):
-    ctx.sleep(60)
+def exceed_time_limit():
+    time.sleep(60)
 
 
 @pytest.mark.system
