@@ -582,5 +582,8 @@ def test_job_that_was_given_another_handler_has_no_result(simulation):
 def test_unreadable_job_is_an_error_and_no_missing_result(simulation):
     result = echo.enqueue()
     unreadable = replace(scheduler.view(next(scheduler.find_jobs()).name), error="Its record is malformed.")
-    with mock.patch.object(scheduler, "view", return_value=unreadable), pytest.raises(StoreError, match="malformed"):
+    with (
+        mock.patch.object(handlers, "read_outcome", return_value=unreadable),
+        pytest.raises(StoreError, match="malformed"),
+    ):
         result.refresh()

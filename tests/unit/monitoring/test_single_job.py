@@ -1,11 +1,17 @@
 """`Scheduler.view`: each state of a job, and what reading it costs."""
 
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import pytest
 
-from leaselib import At, Every, Scheduler, overview
+from leaselib import At, Every, Scheduler, SQLiteStore, overview
+from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.formats.presence import InstanceInfo
+from leaselib._leases.requests import ListEntries, PutEntry
+from leaselib._util import clock
+from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
 from tests.support.records import stored_runs
 from tests.support.records.instance_info import report_progress
@@ -215,3 +221,41 @@ def test_every_store_shows_progress_in_one_round_trip_and_then_the_result(store)
     finished = scheduler.enqueue("export")
     stored_runs.run(store, finished, result={"rows": 3})
     assert (scheduler.view(finished).state, scheduler.view(finished).result) == SUCCESS
+
+
+def report_instances(store, names, handler="export"):
+    """Store large reports of running instances."""
+    for name in names:
+        handlers = (handler, *(f"shop.tasks.handler_{number}" for number in range(1_000)))
+        report = InstanceInfo(name, "2.2.0", 8, to_ms(store.now()), group="group", handlers=handlers)
+        store.send_request(PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode()))
+
+
+@pytest.fixture
+def large_site(tmp_path):
+    with closing(SQLiteStore(tmp_path / "jobs.db")) as store:
+        report_instances(store, "abcde")
+        yield Scheduler(store)
+
+
+def test_poll_reuses_large_reports_for_one_interval_but_not_the_job_or_its_pause(large_site):
+    store, name = large_site.store, large_site.enqueue("export")
+    assert large_site.view(name).versions[0].alive == 5
+    report_instances(store, "f")
+    store.pause(handler="export")
+    with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
+        view = large_site.view(name)
+    (call,) = send.call_args_list
+    assert ListEntries(EntryKind.INSTANCES) not in call.args[0]
+    assert (view.handler_paused is not None, view.versions[0].alive) == (True, 5)
+    stored_runs.run(store, name, "running")
+    assert large_site.view(name).state == "running"
+    with mock.patch.object(type(clock.SYSTEM), "boot_ms", return_value=clock.SYSTEM.boot_ms() + 30_000):
+        assert large_site.view(name).versions[0].alive == 6
+
+
+def test_reused_reports_never_say_that_a_job_lacks_an_instance(large_site):
+    name = large_site.enqueue("deployed")
+    assert large_site.view(name).handler_missing
+    report_instances(large_site.store, "f", handler="deployed")
+    assert not large_site.view(name).handler_missing
