@@ -28,6 +28,7 @@ BIN_DURATIONS_MS = tuple(2 ** (number / 4) - 1 for number in range(128))
 """The duration in the middle of each *bin* of a histogram. There are four bins to a doubling, for up to 41 days."""
 BIN_ENDS_MS = tuple(2 ** ((number + 0.5) / 4) - 1 for number in range(len(BIN_DURATIONS_MS) - 1))
 """Where each bin ends, except the last one, which has all longer durations."""
+_DECODER = json.JSONDecoder()
 
 
 @dataclass(slots=True)
@@ -55,15 +56,25 @@ def encode_tallies(tallies: Mapping[str, Tally]) -> str:
     return json.dumps(fields, separators=(",", ":"))
 
 
-def decode_tallies(entry: Entry) -> dict[str, Tally]:
-    """Parse an entry, or raise one of `DECODE_ERRORS`."""
-    tallies = {}
-    for handler, fields in json.loads(entry.text).items():
-        successes = {int(bucket): _unpack(packed) for bucket, packed in fields["successes"].items()}
-        tally = tallies[handler] = Tally(successes, _by_bucket(fields["failures"]), _by_bucket(fields["backlog"]))
-        if min(tally.failures.values(), default=0) < 0:
-            raise ValueError("a number of failures is negative")
-    return tallies
+def handlers_in(entry: Entry) -> list[str]:
+    """Return the handlers of an entry, or raise one of `DECODE_ERRORS`."""
+    return list(json.loads(entry.text).keys())
+
+
+def decode_tally(entry: Entry, handler: str) -> Tally:
+    """Parse only one handler's part of an entry, or raise one of `DECODE_ERRORS`, as when it has no such part.
+
+    The search relies on the separators that `encode_tallies` writes. It cannot match inside another handler's name, in
+    which a quote would be escaped.
+    """
+    text, key = entry.text, f'{json.dumps(handler)}:{{"successes"'
+    key_start = 1 if text.startswith(key, 1) else text.index(f",{key}") + 1
+    fields, _ = _DECODER.raw_decode(text, key_start + len(json.dumps(handler)) + 1)
+    successes = {int(bucket): _unpack(packed) for bucket, packed in fields["successes"].items()}
+    tally = Tally(successes, _by_bucket(fields["failures"]), _by_bucket(fields["backlog"]))
+    if min(tally.failures.values(), default=0) < 0:
+        raise ValueError("a number of failures is negative")
+    return tally
 
 
 def _by_bucket(numbers: dict[str, Any]) -> dict[int, int]:

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import cached_property, partial
 from itertools import accumulate, pairwise, zip_longest
 from typing import Any, NamedTuple
 
@@ -25,7 +26,8 @@ from leaselib._leases.formats.tallies import (
     BUCKETS_PER_HOUR,
     RETENTION_MS,
     Tally,
-    decode_tallies,
+    decode_tally,
+    handlers_in,
 )
 from leaselib._leases.requests import FindJobs, ListEntries, Request
 from leaselib._leases.rules import MIN_TIME_MS
@@ -33,6 +35,9 @@ from leaselib._monitoring.listing import COUNT_LIMIT, JobCount
 from leaselib._operations.storage import BoundStore
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration
+
+MAX_COMMIT_DELAY_MS = 2_000
+"""An entry can become visible this long after the time that it bears."""
 
 
 class Period(NamedTuple):
@@ -131,21 +136,28 @@ class HandlerActivity(NamedTuple):
 
 
 class RecentActivity:
-    """The activity of all handlers at one point in time.
-
-    Attributes:
-        handlers: The handlers that have had a run in the last day.
-    """
+    """The activity of all handlers at one point in time. A handler's tallies are parsed when it is first asked for."""
 
     def __init__(self, entries: Iterable[Entry], now_ms: int) -> None:
-        tallies = _tallies_by_handler(entries)
-        self._by_handler = {handler: _handler_activity(tallies[handler], now_ms) for handler in tallies}
-        self._without_runs = _handler_activity([], now_ms)
-        self.handlers = {name for name, found in self._by_handler.items() if found.day.has_runs}
+        self.entries = list(entries)
+        self.now_ms = now_ms
+        self._by_handler: dict[str, HandlerActivity] = {}
+
+    @cached_property
+    def handlers(self) -> set[str]:
+        """The handlers that have had a run in the last day. This parses all tallies."""
+        names = {name for names in skip_invalid(handlers_in, self.entries) for name in names}
+        return {name for name in names if self.of(name).day.has_runs}
 
     def of(self, handler: str) -> HandlerActivity:
         """Return the activity of any handler."""
-        return self._by_handler.get(handler, self._without_runs)
+        if handler not in self._by_handler:
+            self._by_handler[handler] = _handler_activity(self.tallies_of(handler), self.now_ms)
+        return self._by_handler[handler]
+
+    def tallies_of(self, handler: str) -> list[Tally]:
+        """Return a handler's valid tallies."""
+        return list(skip_invalid(partial(decode_tally, handler=handler), self.entries))
 
 
 class HandlerHistory(NamedTuple):
@@ -155,39 +167,39 @@ class HandlerHistory(NamedTuple):
     backlogs: dict[Period, list[JobCount]]
 
 
-def read_activity(store: BoundStore, now_ms: int) -> RecentActivity:
-    """Read the activity of all handlers, in one round trip."""
-    return RecentActivity(store.send_request(_tally_query(now_ms)), now_ms)
+def read_activity(store: BoundStore, now_ms: int, earlier: RecentActivity | None = None) -> RecentActivity:
+    """Read the activity of all handlers, in one round trip.
+
+    Given an `earlier` result of the same bucket, read only the entries that have been written since. So an entry that
+    the store has lost remains for at most five minutes.
+    """
+    since_ms = now_ms - RETENTION_MS
+    entries = {}
+    if earlier is not None and earlier.now_ms <= now_ms and earlier.now_ms // BUCKET_MS == now_ms // BUCKET_MS:
+        since_ms = earlier.now_ms - MAX_COMMIT_DELAY_MS
+        entries = {entry.name: entry for entry in earlier.entries}
+    entries |= {entry.name: entry for entry in store.send_request(ListEntries(EntryKind.TALLIES, max(0, since_ms)))}
+    return RecentActivity(entries.values(), now_ms)
 
 
-def read_handler_history(store: BoundStore, handler: str, now_ms: int) -> HandlerHistory:
-    """Read the activity and the backlog of one handler, in one round trip."""
+def read_handler_history(
+    store: BoundStore, handler: str, now_ms: int, activity: RecentActivity | None = None
+) -> HandlerHistory:
+    """Read the backlog of one handler in one round trip, and the activity too unless it is given."""
+    tallies = (activity or read_activity(store, now_ms)).tallies_of(handler)
     ends_ms = sorted({*_step_ends_ms(HOUR, now_ms), *_step_ends_ms(DAY, now_ms)})
     due_queries = [
         FindJobs("due", handler, min_ms=start_ms, max_ms=end_ms - 1, limit=0, count_limit=COUNT_LIMIT + 1)
         for start_ms, end_ms in pairwise([MIN_TIME_MS, *ends_ms])
     ]
-    requests: list[Request[Any]] = [_tally_query(now_ms), ListEntries(EntryKind.HANDLER_PAUSES), *due_queries]
-    entries, pauses, *found = store.send_requests(requests)
-    tallies = _tallies_by_handler(entries).get(handler, [])
+    requests: list[Request[Any]] = [ListEntries(EntryKind.HANDLER_PAUSES), *due_queries]
+    pauses, *found = store.send_requests(requests)
     still_due = [JobCount.up_to(jobs.total, COUNT_LIMIT) for jobs in found]
     if PausesByHandler(pauses).active_global_pause(now_ms):  # A pause of all jobs takes jobs out of the index.
         still_due = [count._replace(capped=True) for count in still_due]
     backlog_at = dict(zip(ends_ms, _backlog(tallies, still_due, ends_ms), strict=True))
     backlogs = {period: [backlog_at[end_ms] for end_ms in _step_ends_ms(period, now_ms)] for period in (HOUR, DAY)}
     return HandlerHistory(_handler_activity(tallies, now_ms), backlogs)
-
-
-def _tally_query(now_ms: int) -> ListEntries:
-    return ListEntries(EntryKind.TALLIES, since_ms=max(0, now_ms - RETENTION_MS))
-
-
-def _tallies_by_handler(entries: Iterable[Entry]) -> dict[str, list[Tally]]:
-    by_handler = defaultdict(list)
-    for tallies in skip_invalid(decode_tallies, entries):
-        for handler, tally in tallies.items():
-            by_handler[handler].append(tally)
-    return by_handler
 
 
 def _handler_activity(tallies: Sequence[Tally], now_ms: int) -> HandlerActivity:

@@ -23,16 +23,17 @@ class RollingCache[T]:
         fingerprints: Mapping[str, object],
         read: Callable[[list[str]], Mapping[str, T]],
         preferred: Iterable[str] = (),
+        is_current: Callable[[T], bool] = lambda _: True,
     ) -> dict[str, T]:
         """Return a value for each job in `fingerprints`, beginning with the one that was read longest ago.
 
         A *fingerprint* is any value that the caller already has, and whose change shows that an entry is outdated.
-        A job is always read if it is new, or if its fingerprint has changed. Of the others, `READS_PER_REFRESH` are
-        read: first the `preferred` ones, and then those that were read longest ago.
+        A job is always read if it is new, if its fingerprint has changed, or if its value fails `is_current`. Of the
+        others, `READS_PER_REFRESH` are read: first the `preferred` ones, and then those that were read longest ago.
         """
         entries = {}
         for name, entry in self._entries.items():
-            if name in fingerprints and entry.fingerprint == fingerprints[name]:
+            if name in fingerprints and entry.fingerprint == fingerprints[name] and is_current(entry.value):
                 entries[name] = entry
 
         reread_order = [name for name in dict.fromkeys([*preferred, *entries]) if name in entries]

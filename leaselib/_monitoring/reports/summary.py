@@ -42,6 +42,7 @@ class Survey:
         may_omit_paused_jobs: Whether any handler may have more waiting jobs than were read or counted, because a pause
             of all jobs has taken them out of its index.
         may_omit_jobs_in_doubt: The same for the jobs that a restore holds.
+        unread_handlers: The number of further handlers, which were left out because the screen has no room for them.
     """
 
     jobs: Sequence[JobView]
@@ -52,6 +53,7 @@ class Survey:
     may_hide_problems: bool = False
     may_omit_paused_jobs: bool = False
     may_omit_jobs_in_doubt: bool = False
+    unread_handlers: int = 0
 
     def verify_failed(self, counts: Counts) -> Counts:
         """Return the counts without those jobs of the index `failed` that turned out not to have failed when read.

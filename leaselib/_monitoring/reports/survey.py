@@ -14,6 +14,7 @@ The first survey reads all of these jobs. Later ones read those whose flags have
 """
 
 import math
+import sys
 from collections.abc import Collection
 from datetime import datetime
 from typing import NamedTuple
@@ -31,6 +32,7 @@ from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH, Rollin
 from leaselib._monitoring.reports.summary import Survey
 from leaselib._monitoring.reports.survey_selection import (
     Flagged,
+    handlers_to_omit,
     interleave_kinds,
     jobs_to_watch,
     list_waiting_jobs,
@@ -74,7 +76,7 @@ class _Roster(NamedTuple):
 
     Attributes:
         backlogs: The number of waiting jobs, for each handler that has more of them than `names` includes.
-        handlers: The known handlers.
+        handlers: The known handlers, except those in `omitted_handlers`, whose waiting jobs were not listed.
         may_omit_failed_slots: Whether a job that is neither in `names` nor flagged may have failed slots.
     """
 
@@ -84,6 +86,14 @@ class _Roster(NamedTuple):
     basis: _RosterBasis | None
     expires_ms: int
     may_omit_failed_slots: bool = False
+    omitted_handlers: Collection[str] = ()
+
+
+class _ReadJob(NamedTuple):
+    """A job's view, and its time in the index `overdue` just before the view was read."""
+
+    view: JobView
+    indexed_ms: int | None
 
 
 class Surveyor:
@@ -91,13 +101,17 @@ class Surveyor:
 
     A job's view is cached until the job's flags or the `_FleetState` change. The `RollingCache` also rereads a few jobs
     in each survey. It begins with the *watched* jobs: those that are on the screen, or are likely to change soon.
+    A one-off can run between two surveys without ever having a flag, so it is also read when it moves in an index.
+
+    A screen that shows only `max_handlers` passes that number, and then gets only the further ones that have a problem.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, max_handlers: int = sys.maxsize) -> None:
         self._flags = _FlagSampler()
-        self._roster = _RosterCache()
-        self._views: RollingCache[JobView] = RollingCache()
+        self._roster = _RosterCache(max_handlers)
+        self._views: RollingCache[_ReadJob] = RollingCache()
         self._watched: list[str] = []
+        self._fleet_state = _FleetState(set(), {}, None)
         self._over_budget_until_ms = 0
 
     @property
@@ -119,17 +133,26 @@ class Surveyor:
         flagged = select_flagged(samples, counts)
         roster = self._roster.current(listing, counts, flagged, is_complete=is_complete)
         budget = LARGE_VALUE_BUDGET if is_complete else math.inf
+        # A complete roster keeps the jobs that have run. A partial one drops them, because it follows the index `due`.
+        indexed_ms = _read_overdue_times(listing) if is_complete and len(roster.names) > READS_PER_REFRESH else {}
 
-        def read(names: list[str]) -> dict[str, JobView]:
+        def is_current(job: _ReadJob) -> bool:
+            is_one_off = job.view.waiting_one_off or job.view.finished
+            return not is_one_off or job.indexed_ms == indexed_ms.get(job.view.name)
+
+        def read(names: list[str]) -> dict[str, _ReadJob]:
             views = read_views(
                 listing.store, names, listing.fleet, now, with_failed_slots=True, large_value_budget=budget
             )
-            return {view.name: view for view in views}
+            return {view.name: _ReadJob(view, indexed_ms.get(view.name)) for view in views}
 
+        # The jobs share the last object while it is equal, because comparing it by value for each job would be slow.
         fleet_state = _fleet_state(listing)
+        fleet_state = self._fleet_state = self._fleet_state if fleet_state == self._fleet_state else fleet_state
         names = [*roster.names, *flagged.flags_by_job]
         fingerprints = {name: (fleet_state, flagged.flags_by_job.get(name)) for name in names}
-        jobs = [job for job in self._views.refresh(fingerprints, read, self._watched).values() if _exists(job)]
+        read_jobs = self._views.refresh(fingerprints, read, self._watched, is_current)
+        jobs = [job.view for job in read_jobs.values() if _exists(job.view)]
         may_hide_problems = not is_complete and (roster.may_omit_failed_slots or _has_unread_flags(listing, counts))
         survey = Survey(
             jobs,
@@ -140,9 +163,15 @@ class Surveyor:
             may_hide_problems,
             may_omit_paused_jobs=not is_complete and listing.has_unindexed_paused_jobs,
             may_omit_jobs_in_doubt=not is_complete and listing.fleet.handler_pauses.open_restore is not None,
+            unread_handlers=len(roster.omitted_handlers),
         )
         self._watched = jobs_to_watch(survey, now)
         return survey
+
+
+def _read_overdue_times(listing: JobListing) -> dict[str, int]:
+    found = listing.store.send_request(FindJobs("overdue", limit=SAMPLE_LIMIT))
+    return {entry.job: entry.time_ms for entry in found.jobs}
 
 
 class _FlagSampler:
@@ -202,36 +231,43 @@ def _has_unread_flags(listing: JobListing, counts: Counts) -> bool:
 
 
 class _RosterCache:
-    """Keeps the roster for `ROSTER_TTL_MS`, or until its basis changes."""
+    """Keeps the roster for `ROSTER_TTL_MS`, or until its basis changes. A roster with a due backlog is not kept."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_handlers: int) -> None:
+        self._max_handlers = max_handlers
         self._roster = _Roster([], {}, (), basis=None, expires_ms=0)
 
     def current(self, listing: JobListing, counts: Counts, flagged: Flagged, *, is_complete: bool) -> _Roster:
-        handlers = listing.fleet.handlers | {handler for handler in flagged.handlers if handler is not None}
+        flagged_handlers = {handler for handler in flagged.handlers if handler is not None}
+        handlers = listing.fleet.handlers | flagged_handlers
         total = counts["all"]
         basis = _RosterBasis(is_complete, total, counts["paused"], handlers)
         now_ms = clock.SYSTEM.boot_ms()
         roster = self._roster
         # With so few jobs, each survey rereads all of them anyway, so caching their names would save little.
         is_worth_reusing = total.value > READS_PER_REFRESH
-        if is_worth_reusing and roster.basis == basis and now_ms < roster.expires_ms:
+        is_valid = roster.basis == basis and flagged_handlers.isdisjoint(roster.omitted_handlers)
+        if is_worth_reusing and is_valid and now_ms < roster.expires_ms:
             return roster
 
-        may_omit = False
+        may_omit = has_due_backlog = False
+        omitted: set[str] = set()
         if is_complete:
             names = list(listing.candidates([FindJobs("all")], SAMPLE_LIMIT))
             backlogs: dict[str, JobCount] = {}
         else:
             handlers = handlers | listing.known_handlers
-            names, backlogs = list_waiting_jobs(listing, sorted(handlers))
+            omitted = handlers_to_omit(listing, handlers, flagged_handlers, self._max_handlers)
+            handlers -= omitted
+            names, backlogs, has_due_backlog = list_waiting_jobs(listing, sorted(handlers))
             names += listing.candidates([FindJobs("code")], SAMPLE_LIMIT)
             may_omit = counts["code"].value > SAMPLE_LIMIT or listing.awaits_sweep
         if may_omit and listing.is_thorough:
             with_failed_slots = list(find_failed_slots(listing))
             names += with_failed_slots[:SAMPLE_LIMIT]
             may_omit = counts["code"].value > SAMPLE_LIMIT or len(with_failed_slots) > SAMPLE_LIMIT
-        roster = self._roster = _Roster(names, backlogs, handlers, basis, now_ms + ROSTER_TTL_MS, may_omit)
+        expires_ms = now_ms if has_due_backlog else now_ms + ROSTER_TTL_MS
+        roster = self._roster = _Roster(names, backlogs, handlers, basis, expires_ms, may_omit, omitted)
         return roster
 
 

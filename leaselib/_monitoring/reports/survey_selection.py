@@ -5,7 +5,7 @@ The module `survey` calls these functions, and has the caches. In a store that i
 1. `select_flagged` chooses among the jobs with a *flag*, which is a filter such as `failed`, `paused` or `running`.
    If a flag has too many jobs, `interleave_kinds` keeps a frequent problem from hiding a rare one.
 2. `list_waiting_jobs` finds each handler's next jobs, so that a healthy handler gets a row too. These jobs and the jobs
-   in code form the *roster*, which is read whatever the jobs' states are.
+   in code form the *roster*, which is read whatever the jobs' states are. `handlers_to_omit` keeps it small.
 3. `jobs_to_watch` chooses the jobs that the next survey reads again even if their flags have not changed.
 """
 
@@ -64,16 +64,39 @@ def interleave_kinds(kinds: Mapping[str, Hashable], limit: int) -> list[str]:
     return sorted(kinds, key=positions.__getitem__)[:limit]
 
 
-def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> tuple[list[str], dict[str, JobCount]]:
-    """Return each handler's next jobs, and the number of waiting jobs of each handler that has more."""
+def handlers_to_omit(listing: JobListing, handlers: set[str], flagged: set[str], limit: int) -> set[str]:
+    """Return the handlers that a screen with `limit` rows for handlers has no room for, and that show no problem."""
+    with_waiting_jobs = set(listing.handlers_with_waiting_jobs)
+    surplus = set(sorted(handlers, key=lambda name: (name not in with_waiting_jobs, name))[limit:]) - flagged
+    if not surplus:
+        return surplus
+    served = {name for instance in listing.fleet.running for name in instance.handlers}
+    # A job that cannot run has no flag until it is overdue, so look at the jobs that are nearest to that.
+    nearest = listing.scan_records(listing.candidates([FindJobs("overdue")], MAX_WATCHED_JOBS))
+    with_unrunnable_jobs = {record.facts.handler for record in nearest if record.facts.unrunnable_cause}
+    return surplus - (with_waiting_jobs - served) - with_unrunnable_jobs - listing.fleet.handlers_with_failed_tries
+
+
+class WaitingJobs(NamedTuple):
+    """Each handler's next jobs, and the number of waiting jobs of each handler that has more."""
+
+    names: list[str]
+    backlogs: dict[str, JobCount]
+    has_due_backlog: bool
+
+
+def list_waiting_jobs(listing: JobListing, handlers: list[str]) -> WaitingJobs:
+    """Read the beginning of each handler's index `due`."""
     query = FindJobs("due", limit=MAX_ROWS_PER_HANDLER, count_limit=WAITING_COUNT_LIMIT + 1)
     names = []
     backlogs = {}
+    has_due_backlog = False
     for handler, found in listing.find_by_handler(handlers, query).items():
         if found.total > MAX_ROWS_PER_HANDLER:
             backlogs[handler] = JobCount.up_to(found.total, WAITING_COUNT_LIMIT)
+            has_due_backlog |= any(entry.time_ms <= listing.now_ms for entry in found.jobs)
         names += [entry.job for entry in found.jobs]
-    return names, backlogs
+    return WaitingJobs(names, backlogs, has_due_backlog)
 
 
 def jobs_to_watch(survey: Survey, now: datetime) -> list[str]:

@@ -11,8 +11,9 @@ from leaselib._leases.formats.entries import Entry, EntryKind
 from leaselib._leases.formats.tallies import BIN_ENDS_MS, BUCKET_MS, MAX_ENTRIES, Tally, encode_tallies
 from leaselib._leases.requests import PutEntry
 from leaselib._monitoring.listing import JobCount
-from leaselib._monitoring.reports.activity import DAY, HOUR, RecentActivity, read_handler_history
+from leaselib._monitoring.reports.activity import DAY, HOUR, RecentActivity, read_activity, read_handler_history
 from leaselib._util.clock import to_ms
+from tests.support.records.job_records import START
 
 NOW = 6_000_005  # The last bucket of a half hour.
 
@@ -65,7 +66,9 @@ def test_rounding_hides_no_run(succeeded, failed, text):
     ],
 )
 def test_malformed_entry_hides_no_other(fields):
-    text = json.dumps({"send": fields and {"successes": {}, "failures": {NOW: 7}, "backlog": {}} | fields})
+    text = json.dumps(
+        {"send": fields and {"successes": {}, "failures": {NOW: 7}, "backlog": {}} | fields}, separators=(",", ":")
+    )
     hour, _ = activity_of(Tally(failures={NOW: 1}), other_text=text)
     assert (hour.succeeded, hour.failed) == (0, 1)
 
@@ -81,3 +84,31 @@ def test_backlog_has_the_jobs_that_have_started_and_those_that_are_still_due(sto
     backlogs = read_handler_history(store._bind(), "send", now_ms).backlogs
     assert [count.value for count in backlogs[HOUR]] == [1] * 7 + [21, 21, 22, 2, 2]
     assert (backlogs[DAY][0], backlogs[DAY][-1]) == (JobCount(1), JobCount(2))
+
+
+def test_each_handler_gets_its_own_tally_whatever_the_names_are():
+    names = ['a,"send', "resend", "send", "successes", "failures", 'x":{"successes', "é\\"]
+    text = encode_tallies({name: Tally(failures={NOW: count}) for count, name in enumerate(names, 1)})
+    activity = RecentActivity([Entry("name", 0, text)], NOW * BUCKET_MS)
+    assert [activity.of(name).hour.failed for name in (*names, "end")] == [1, 2, 3, 4, 5, 6, 7, 0]
+    assert activity.handlers == set(names)
+
+
+def test_later_reading_fetches_only_new_entries_until_the_next_bucket(scripted):
+    store = scripted.store._bind()
+
+    def write(name, failures):
+        tally = Tally(failures={to_ms(START) // BUCKET_MS: failures})
+        store.send_request(PutEntry(EntryKind.TALLIES, name, encode_tallies({"send": tally}) if failures else ""))
+
+    def read_after(seconds, earlier):
+        scripted.sleep(seconds)
+        return read_activity(store, to_ms(store.now()), earlier)
+
+    write("old", 1)
+    write("current", 10)
+    first = read_after(10, None)
+    write("current", 20)
+    write("old", 0)
+    second = read_after(10, first)
+    assert [one.of("send").hour.failed for one in (first, second, read_after(300, second))] == [11, 21, 20]

@@ -3,12 +3,17 @@
 import pytest
 
 from leaselib import At, StoredJob
+from leaselib._leases.formats.entries import EntryKind
+from leaselib._leases.formats.presence import InstanceInfo
+from leaselib._leases.job_facts import JobFacts
+from leaselib._leases.requests import PutEntry, UpdateJobMetadata
 from leaselib._monitoring.large_values import MAX_KEPT_LENGTH
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.reports import survey
 from leaselib._monitoring.reports.rolling_cache import READS_PER_REFRESH
 from leaselib._monitoring.reports.survey import ROSTER_TTL_MS, Surveyor
 from leaselib._operations.storage import JOBS_PER_QUERY
+from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
 from tests.support.records.job_records import HOUR, START
 
@@ -53,3 +58,39 @@ def test_status_reads_no_page_of_jobs_beside_a_survey_that_is_over_budget(script
     scripted.store.put_jobs(StoredJob(f"job{n}", "mail", LATER, {"text": "x" * MAX_KEPT_LENGTH}) for n in range(150))
     assert run_command(["status"], "sqlite:///jobs.db", scripted.store) == 0
     assert "150 jobs" in capsys.readouterr().out
+
+
+def take(surveyor, records):
+    listing = JobListing(records.store._bind(10), None)
+    return surveyor.take(listing, listing.counts(), records.now)
+
+
+@pytest.mark.parametrize("sample_limit", [1_000, 50], ids=["small store", "large store"])
+def test_backlog_that_has_gone_between_two_surveys_is_not_shown(scripted, monkeypatch, sample_limit):
+    monkeypatch.setattr(survey, "SAMPLE_LIMIT", sample_limit)
+    names = [f"mail{number}" for number in range(3 * READS_PER_REFRESH)]
+    scripted.store.put_jobs(StoredJob(name, "mail", At(START)) for name in names)
+    surveyor = Surveyor()
+
+    def waiting():
+        found = take(surveyor, scripted)
+        return found.count_waiting("mail", found.jobs).value
+
+    assert waiting() == len(names)
+    for name in names[5:]:  # This is what a run leaves in the record of its one-off.
+        scripted.store.send_request(UpdateJobMetadata.of(name, {"due": None}))
+    assert waiting() == 5
+
+
+def test_only_the_handlers_that_fit_the_screen_or_have_a_problem_are_read(scripted, monkeypatch):
+    monkeypatch.setattr(survey, "SAMPLE_LIMIT", 5)
+    store = scripted.store
+    served = ("a", "b", "healthy", "idle", "paused job", "unrunnable")
+    report = InstanceInfo("worker", "2.2.0", 8, to_ms(START), group="group", handlers=served)
+    store.send_request(PutEntry(EntryKind.INSTANCES, report.entry_name, report.encode()))
+    store.put_jobs(StoredJob(name, name, LATER) for name in {*served, "no instance"} - {"idle"})
+    store.pause("paused job")
+    monkeypatch.setattr(JobFacts, "unrunnable_cause", property(lambda facts: facts.handler == "unrunnable" and "Why"))
+    found = take(Surveyor(max_handlers=2), scripted)
+    assert {job.name for job in found.jobs} == found.handlers == {"a", "b", "no instance", "paused job", "unrunnable"}
+    assert found.unread_handlers == len(JobListing(store._bind(10), None).known_handlers) - 5 >= 2
