@@ -152,8 +152,8 @@ def _describe_doubt(job: JobView) -> str:
     count = job._slots_in_doubt
     slots = "1 slot is" if count == 1 else f"{format_skip_count(count)} slots are"
     if not job._hold:
-        return f"{slots} in doubt after a restore"
-    return "waits for the review of a restore" + (f", and {slots} in doubt" if count else "")
+        return f"{slots} in doubt after a restore or a loss of data"
+    return "waits for a review after a restore or a loss of data" + (f", and {slots} in doubt" if count else "")
 
 
 def _deployment_problems(job: JobView, now: datetime) -> Iterator[Problem]:

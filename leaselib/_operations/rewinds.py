@@ -17,8 +17,8 @@ from leaselib._jobs.fleet.marks import Rewind
 from leaselib._jobs.missing import doubt
 from leaselib._jobs.missing.kinds import is_one_off
 from leaselib._jobs.one_offs import later_tries, run_requests
-from leaselib._jobs.pauses.entries import last_restore_request
-from leaselib._leases.formats.restores import LastRestore
+from leaselib._jobs.pauses.entries import data_loss_request, last_restore_request
+from leaselib._leases.formats.restores import DataLoss, LastRestore
 from leaselib._leases.metadata import Doubt, SavedCheckpoint
 from leaselib._leases.records import JobState, RunRecord
 from leaselib._leases.requests import Cancel, FindJobs, Release, Request
@@ -91,7 +91,8 @@ class RewindHold:
     def _ask_for_review(self, last: LastRestore | None) -> None:
         if last is None or last.has_finished:
             unknown_until_ms = max(last.unknown_until_ms if last else 0, 0 if self._rewind.is_brief else self._until_ms)
-            restore = LastRestore("unreviewed", to_ms(self._store.now()), unknown_until_ms)
+            is_automatic = last is None or last.stage == "reviewed" or last.is_automatic
+            restore = LastRestore("unreviewed", to_ms(self._store.now()), unknown_until_ms, is_automatic)
             self._store.send_request(last_restore_request(restore))
 
     def _is_affected(self, state: JobState) -> bool:
@@ -147,6 +148,17 @@ class RewindHold:
         elif held.facts.held_due_ms:  # An instance may have read the old version, whose claim must be refused.
             held = with_changes(held, {"version": new_version()})
         return doubt.change_between(state, held)
+
+
+def record_loss(store: BoundStore, rewind: Rewind) -> None:
+    """Store that data was lost, for the screens. A loss that nobody has acknowledged yet is extended."""
+    pauses = read_handler_pauses(store)
+    if pauses.last_loss is not None and (pauses.last_loss.reviewed_ms or 0) > rewind.intact_ms:
+        return  # An operator has acknowledged it while this instance was away.
+    loss = DataLoss(rewind.kept_ms, rewind.intact_ms)
+    if earlier := pauses.open_loss:
+        loss = DataLoss(min(earlier.kept_ms, loss.kept_ms), max(earlier.at_ms, loss.at_ms))
+    store.send_request(data_loss_request(loss))
 
 
 def end_requests(run: RunRecord) -> list[Request[object]]:

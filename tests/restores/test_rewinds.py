@@ -171,6 +171,44 @@ def test_one_offs_wait_for_a_review_and_other_jobs_go_on(incident, is_brief, tmp
         assert scheduler.get_job("later").next_run_time is not None
         assert main(["review", url, mails[-1], "--release"]) == 0
         until(lambda: len(site.sent) == 23, "the released mail")
+        problems = status_text(url, capsys)
+        assert "The store lost data at" in problems
+        assert "A loss of data has left work in doubt" in problems
+        assert "A restore" not in problems
+
+
+def status_text(url, capsys):
+    capsys.readouterr()
+    main(["status", url])
+    return " ".join(capsys.readouterr().out.split())
+
+
+@contextmanager
+def flushed_redis(folder):
+    with RedisServer() as server, closing(server.client()) as client:
+        yield server.url(), lambda: None, client.flushall
+
+
+@system
+@pytest.mark.slow
+@pytest.mark.parametrize("incident", [replaced_sqlite_file, killed_redis, flushed_redis])
+def test_loss_that_leaves_nothing_in_doubt_is_shown_until_its_review(incident, tmp_path, capsys):
+    with incident(tmp_path) as (url, save, rewind), ExitStack() as stack:
+        site = Site(url, stack)
+        site.start()
+        site.tick(1)
+        save()
+        site.scheduler.enqueue("mail", kwargs={"user": "gone"}, delay="1h")
+        site.tick(2)
+        rewind()
+        until(lambda: LOST_DATA in site.alerts, "the alert", within_s=60)
+        until(lambda: "The store lost data at" in status_text(url, capsys), "the problem")
+        site.scheduler.stop()
+        since = "at any earlier time" if incident is flushed_redis else "since 2"
+        assert f"Jobs that were created {since}" in status_text(url, capsys)
+        assert main(["review", url]) == 0
+        assert "This is now acknowledged" in " ".join(capsys.readouterr().err.split())
+        assert "lost data" not in status_text(url, capsys)
 
 
 @system

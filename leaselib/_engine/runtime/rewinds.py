@@ -8,7 +8,7 @@ from leaselib._engine.runtime.thread_group import ThreadGroup
 from leaselib._jobs.fleet.marks import Rewind
 from leaselib._jobs.wording import remedies
 from leaselib._leases.records import epoch_ms
-from leaselib._operations.rewinds import RewindHold
+from leaselib._operations.rewinds import RewindHold, record_loss
 from leaselib._util import clock
 from leaselib._util.patience import Patience
 from leaselib._util.suggestions import invoked_as
@@ -68,7 +68,9 @@ class Rewinds:
             self._store._request_pool.shrink(0)  # An idle connection may lead to a silent primary, and cost the grace.
             try:
                 with self._store.temporary_connections(), Patience():
-                    if _was_emptied(rewind, self._store.ping().epoch):
+                    was_emptied = _was_emptied(rewind, self._store.ping().epoch)
+                    record_loss(self._store._bind(), rewind)
+                    if was_emptied:
                         return False
                     hold.apply()
                 break

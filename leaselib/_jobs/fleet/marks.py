@@ -36,6 +36,7 @@ class Rewind(NamedTuple):
             a long loss, that includes the last one of each loaded job, such as a job in code.
         own_tokens: The tokens of this instance's unfinished attempts.
         epoch: The ID of the store's data before the rewind.
+        kept_ms: The time of the newest mark that has survived, or 0 if none has.
     """
 
     intact_ms: int
@@ -43,6 +44,7 @@ class Rewind(NamedTuple):
     successes: frozenset[tuple[str, int]]
     own_tokens: frozenset[str]
     epoch: str | None
+    kept_ms: int = 0
 
 
 def read_marks(entries: Iterable[Entry]) -> dict[str, Mark]:

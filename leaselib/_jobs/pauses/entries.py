@@ -1,6 +1,6 @@
 """The pauses that are stored in the entry table instead of a job's record, and so also apply to jobs created later.
 
-There are five kinds of `HANDLER_PAUSES` entry:
+There are six kinds of `HANDLER_PAUSES` entry:
 
 - The last pause of a handler, under the handler's name.
 - The *global pause*, under the name `GLOBAL_PAUSE`. A pause of all jobs is written to the record of each job that can
@@ -12,6 +12,7 @@ There are five kinds of `HANDLER_PAUSES` entry:
   job. It quotes the global pause, and no longer counts once that has changed, because release 2.0.0 could leave the
   mark behind.
 - The `LastRestore`, under the name `RESTORE`. While a restore checks a rewound store, it stops all stored jobs.
+- The `DataLoss`, under the name `LOSS`. It stops nothing.
 """
 
 import json
@@ -20,7 +21,7 @@ from typing import Final, Literal, NamedTuple
 
 from leaselib._leases.formats.decoding import optional, required, skip_invalid
 from leaselib._leases.formats.entries import Entry, EntryKind, short_digest
-from leaselib._leases.formats.restores import LastRestore
+from leaselib._leases.formats.restores import DataLoss, LastRestore
 from leaselib._leases.metadata import RESTORE_ACTOR, Pause
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import PutEntry
@@ -30,6 +31,7 @@ GLOBAL_PAUSE: Final = "(all jobs)"
 _NAME_PREFIX: Final = f"{GLOBAL_PAUSE} "
 UNFINISHED: Final = f"{_NAME_PREFIX}unfinished"
 RESTORE: Final = f"{_NAME_PREFIX}restore"
+LOSS: Final = f"{_NAME_PREFIX}loss"
 
 ActionOnAllJobs = Literal["pause", "resume"]
 
@@ -42,6 +44,11 @@ def encode_mark(action: ActionOnAllJobs, global_pause: Pause | None) -> str:
 def last_restore_request(restore: LastRestore) -> PutEntry:
     """Return the request that stores how far a restore has got."""
     return PutEntry(EntryKind.HANDLER_PAUSES, RESTORE, restore.encode())
+
+
+def data_loss_request(loss: DataLoss) -> PutEntry:
+    """Return the request that stores a loss of data, or its review."""
+    return PutEntry(EntryKind.HANDLER_PAUSES, LOSS, loss.encode())
 
 
 class Exemption(NamedTuple):
@@ -80,6 +87,7 @@ class PausesByHandler:
         exemptions: The exemptions from that pause.
         unfinished: The action on all jobs that is still running, or was interrupted.
         last_restore: The last restore.
+        last_loss: The last loss of data.
     """
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
@@ -87,6 +95,8 @@ class PausesByHandler:
         mark = texts.pop(UNFINISHED, None)
         restores = [texts.pop(RESTORE)] if RESTORE in texts else []
         self.last_restore = next(skip_invalid(LastRestore.decode, restores), None)
+        losses = [texts.pop(LOSS)] if LOSS in texts else []
+        self.last_loss = next(skip_invalid(DataLoss.decode, losses), None)
         exemption_texts = [texts.pop(name) for name in sorted(texts) if name.startswith(_NAME_PREFIX)]
         self.own = dict(skip_invalid(lambda name: (name, Pause.decode(texts[name])), texts))
         self.global_pause = self.own.pop(GLOBAL_PAUSE, None)
@@ -100,6 +110,11 @@ class PausesByHandler:
     def open_restore(self) -> LastRestore | None:
         """The last restore, if it has not finished or awaits its review."""
         return None if self.last_restore is None or self.last_restore.stage == "reviewed" else self.last_restore
+
+    @property
+    def open_loss(self) -> DataLoss | None:
+        """The last loss of data, unless an operator has acknowledged it."""
+        return self.last_loss if self.last_loss is not None and self.last_loss.reviewed_ms is None else None
 
     def active_global_pause(self, now_ms: int) -> Pause | None:
         """Return the global pause if it is in effect."""

@@ -38,6 +38,10 @@ from leaselib._util.formatting import format_duration
 
 MAX_COMMIT_DELAY_MS = 2_000
 """An entry can become visible this long after the time that it bears."""
+COUNTS_NOTE = (
+    "The last hour and the last day count runs, including those that were repeated since. They can be a minute behind, "
+    "and lack the last minute of an instance that has crashed."
+)
 
 
 class Period(NamedTuple):

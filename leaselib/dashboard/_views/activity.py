@@ -10,9 +10,10 @@ from datetime import datetime
 
 from leaselib._leases.formats.tallies import BUCKET_MS
 from leaselib._monitoring.listing import JobCount
-from leaselib._monitoring.reports.activity import Activity, HandlerHistory
+from leaselib._monitoring.reports.activity import COUNTS_NOTE, Activity, HandlerHistory
+from leaselib._monitoring.reports.backlogs import Estimate
 from leaselib.dashboard._html import Html, element, join
-from leaselib.dashboard._views.components import absolute_time, format_age, with_units
+from leaselib.dashboard._views.components import absolute_time, format_age, note, with_units
 
 # Sizes in pixels.
 SMALL_WIDTH = 96
@@ -55,13 +56,17 @@ def activity_cell(activity: Activity) -> Html:
     )
 
 
-def activity_section(history: HandlerHistory, now: datetime) -> Html | None:
+def activity_section(history: HandlerHistory, estimate: Estimate | None, now: datetime) -> Html | None:
     """Show both periods of a handler, unless it has had neither runs nor a backlog."""
     had_backlog = any(count.value for backlog in history.backlogs.values() for count in backlog)
     if not history.activity.day.has_runs and not had_backlog:
         return None
     figures = [_figure(activity, history.backlogs[activity.period], now) for activity in history.activity]
-    return element("section", *figures, class_="activity", aria_label="Activity", data_key="activity")
+    return join(
+        element("section", *figures, class_="activity", aria_label="Activity", data_key="activity"),
+        estimate and element("p", with_units(f"The backlog will be {estimate.describe()}."), data_key="estimate"),
+        note(COUNTS_NOTE),
+    )
 
 
 def _figure(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> Html:

@@ -337,7 +337,7 @@ def test_restore_shows_the_work_in_doubt_of_each_job(shop):
     restore(shop)
     shop.register("later")
     first = shop.page()
-    assert "18 slots are in doubt after a restore" in first.text
+    assert "18 slots are in doubt after a restore or a loss of data" in first.text
     assert "100%" not in first.text
     assert first.findall(r'href="\./\?filter=doubt"')
     assert badges(shop.page("/job?name=sync"))[0] == "in doubt"

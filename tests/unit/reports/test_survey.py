@@ -93,4 +93,4 @@ def test_only_the_handlers_that_fit_the_screen_or_have_a_problem_are_read(script
     monkeypatch.setattr(JobFacts, "unrunnable_cause", property(lambda facts: facts.handler == "unrunnable" and "Why"))
     found = take(Surveyor(max_handlers=2), scripted)
     assert {job.name for job in found.jobs} == found.handlers == {"a", "b", "no instance", "paused job", "unrunnable"}
-    assert found.unread_handlers == len(JobListing(store._bind(10), None).known_handlers) - 5 >= 2
+    assert found.unread_handlers == len({"healthy", "idle", "remind"})  # The fixture's instance has the last one.
