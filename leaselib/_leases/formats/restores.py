@@ -8,7 +8,7 @@ import json
 from typing import Literal, NamedTuple, get_args
 
 from leaselib._leases.formats.decoding import optional, required
-from leaselib._leases.rules.limits import MAX_TIME_MS
+from leaselib._util.clock import from_ms
 
 RestoreStage = Literal["rewinding", "importing", "unreviewed", "reviewed"]
 
@@ -71,6 +71,6 @@ class DataLoss(NamedTuple):
         loss = cls(
             required(fields["kept_ms"], int), required(fields["at_ms"], int), optional(fields["reviewed_ms"], int)
         )
-        if not 0 <= loss.kept_ms <= loss.at_ms < MAX_TIME_MS:
-            raise ValueError("a time is out of range")
+        if from_ms(loss.kept_ms) > from_ms(loss.at_ms):  # The conversion also refuses a time that is out of range.
+            raise ValueError("the loss ends before it begins")
         return loss
