@@ -137,6 +137,8 @@ class Surveyor:
         indexed_ms = _read_overdue_times(listing) if is_complete and len(roster.names) > READS_PER_REFRESH else {}
 
         def is_current(job: _ReadJob) -> bool:
+            if job.view.unfinished:  # Without a flag, nothing else would show that its run has ended.
+                return job.view.name in flagged.flags_by_job
             is_one_off = job.view.waiting_one_off or job.view.finished
             return not is_one_off or job.indexed_ms == indexed_ms.get(job.view.name)
 

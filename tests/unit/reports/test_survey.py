@@ -6,7 +6,7 @@ from leaselib import At, StoredJob
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.formats.presence import InstanceInfo
 from leaselib._leases.job_facts import JobFacts
-from leaselib._leases.requests import PutEntry, UpdateJobMetadata
+from leaselib._leases.requests import Finish, PutEntry, UpdateJobMetadata
 from leaselib._monitoring.large_values import MAX_KEPT_LENGTH
 from leaselib._monitoring.listing import JobListing
 from leaselib._monitoring.reports import survey
@@ -15,6 +15,7 @@ from leaselib._monitoring.reports.survey import ROSTER_TTL_MS, Surveyor
 from leaselib._operations.storage import JOBS_PER_QUERY
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
+from tests.support.records import stored_runs
 from tests.support.records.job_records import HOUR, START
 
 LATER = At(START + HOUR)
@@ -94,3 +95,15 @@ def test_only_the_handlers_that_fit_the_screen_or_have_a_problem_are_read(script
     found = take(Surveyor(max_handlers=2), scripted)
     assert {job.name for job in found.jobs} == found.handlers == {"a", "b", "no instance", "paused job", "unrunnable"}
     assert found.unread_handlers == len({"healthy", "idle", "remind"})  # The fixture's instance has the last one.
+
+
+def test_job_that_starts_during_a_survey_is_read_again_by_the_next(scripted, monkeypatch):
+    monkeypatch.setattr("leaselib._monitoring.reports.rolling_cache.READS_PER_REFRESH", 0)
+    scripted.put("mail", At(START))
+    listing = JobListing(scripted.store._bind(10), None)
+    counts = listing.counts()
+    stored_runs.run(scripted.store, "mail", "running")
+    surveyor = Surveyor()
+    (run,) = surveyor.take(listing, counts, scripted.now).jobs[0].unfinished
+    assert scripted.store.send_request(Finish("mail", to_ms(run.slot), run.token, "success"))
+    assert not take(surveyor, scripted).jobs[0].unfinished
