@@ -3,8 +3,8 @@
 Invariant: while a task is queued, some thread has been woken or started, and is about to inspect the queue. The
 exception is that no thread could be started, which sets `spawn_error`.
 
-Every step that could break the invariant calls `wake_one` before it releases the lock. A wake-up is not addressed to
-a particular thread, and a thread exits only if it finds the queue empty, so an idle timeout cannot lose a task.
+Every step that could break the invariant calls `wake_one` before it releases the lock. Every thread inspects the queue
+after a wait, and exits only if it finds the queue empty, so an idle timeout cannot lose a task.
 
 Threads wake one at a time, each waking the next, so no task waits behind a long one. For tasks that take less time than
 waking a thread, the caller can suspend that with `one_thread`, and must then limit the wait itself.
@@ -49,6 +49,7 @@ class WorkerPool[Task]:
         self._idle_timeout_s = idle_timeout_s
         self.queue: deque[Task] = deque()
         self._idle_workers = 0
+        self._preferred: list[threading.Condition] = []  # Each has one of the idle threads. The newest is last.
         self._wakeup_pending = False
         self._is_chaining = True
         self._closed = False
@@ -71,14 +72,17 @@ class WorkerPool[Task]:
     def close(self) -> None:
         """Make threads exit as soon as the queue is empty."""
         self._closed = True
-        self._condition.notify_all()
+        for condition in (self._condition, *self._preferred):
+            condition.notify_all()
 
     def wake_one(self) -> None:
         """Wake or start a thread if a task needs one."""
         self.spawn_error = None
         if self._wakeup_pending or not self.queue:
             return
-        if self._idle_workers:
+        if self._preferred:
+            self._preferred[-1].notify()
+        elif self._idle_workers:
             self._condition.notify()
         else:
             try:
@@ -106,12 +110,20 @@ class WorkerPool[Task]:
             self.wake_one()
         return task
 
-    def wait_for_task(self, timeout_s: float) -> bool:
+    def wait_as_preferred(self, timeout_s: float, condition: threading.Condition) -> bool:
+        """Like `wait_for_task`, but go ahead of the other idle threads. Pass a new condition on the pool's lock."""
+        self._preferred.append(condition)
+        try:
+            return self.wait_for_task(timeout_s, condition)
+        finally:
+            self._preferred.remove(condition)
+
+    def wait_for_task(self, timeout_s: float, condition: threading.Condition | None = None) -> bool:
         """In a thread, wait until there is a task, the time passes or the pool closes. Return whether there is one."""
         timed_out = False
         while not (self.queue or timed_out or self._closed):
             self._idle_workers += 1
-            timed_out = not self._condition.wait(timeout_s)
+            timed_out = not (condition or self._condition).wait(timeout_s)
             self._idle_workers -= 1
             self._wakeup_pending = False
         return bool(self.queue)

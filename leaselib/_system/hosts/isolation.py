@@ -13,8 +13,10 @@ from leaselib._system.hosts.django.async_orm import own_thread_for_async_queries
 from leaselib._system.hosts.django.commands import is_django_test
 from leaselib._system.hosts.django.connections import (
     cache_clients,
+    close_cache_connections,
     close_django_connections,
     close_stale_django_connections,
+    database_reuse_s,
     use_cache_clients,
     uses_django,
     watch_django_connections,
@@ -28,7 +30,9 @@ __all__ = [
     "begin_request",
     "call_and_pop_contexts",
     "call_isolated",
+    "close_cache_connections",
     "close_connections",
+    "database_reuse_s",
     "end_queries_with_process",
     "end_request",
     "is_framework_test",

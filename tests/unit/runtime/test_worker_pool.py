@@ -69,6 +69,32 @@ def test_task_submitted_during_an_idle_timeout_runs_and_so_do_later_tasks():
         assert done.acquire(timeout=WAIT_S)
 
 
+def test_newest_preferred_thread_gets_each_task_and_closing_wakes_the_others():
+    lock, runners = threading.RLock(), []
+
+    def run(task):
+        with threads.Unlocked(lock):
+            task()
+        runners.append(threading.current_thread())
+        pool.wait_as_preferred(600, threading.Condition(lock))
+
+    def run_together(count):
+        expected, together = len(runners) + count, threading.Barrier(count)
+        with lock:
+            for _ in range(count):
+                pool.submit(lambda: together.wait(WAIT_S))
+        until(lambda: len(runners) == expected)
+
+    spawn = functools.partial(threads.spawn, "pool")
+    pool = WorkerPool(threading.Condition(lock), run=run, spawn=spawn, idle_timeout_s=600)
+    for count in (3, 1, 1, 1):
+        run_together(count)
+    with lock:
+        pool.close()
+    until(lambda: not thread_names("pool"))
+    assert runners[3:] == [runners[2]] * 3
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("idle_timeout_s", [0, 0.0005, 0.002, 600])
 def test_tasks_run_concurrently_under_random_delays(idle_timeout_s, effort):

@@ -1,12 +1,16 @@
 """Close the database and cache connections that handlers and listeners open through Django.
 
 Django keeps connections per thread, and relies on the thread's next request to expire them. A thread of leaselib may
-stay idle instead, so it keeps its connections only while it goes straight from one *call* of a handler or listener to
-the next. `close_stale_django_connections` runs between two such calls, and `close_django_connections` after the last.
+stay idle instead, so it keeps its connections only while one *call* of a handler or listener soon follows
+another. `close_stale_django_connections` runs between two such calls, and `close_django_connections` after the last.
 """
 
+import functools
+import math
+import os
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -25,6 +29,8 @@ _CACHES_WITH_SHARED_POOLS = ("django_redis.", "django_valkey.")
 """With `CLOSE_CONNECTION`, closing one of these also disconnects the other threads."""
 
 _log = get_logger("leaselib.engine")
+_this_thread = threading.local()
+"""Its attribute `kept` lists the database connections that the thread's last call has left open for the next."""
 
 
 def uses_django() -> bool:
@@ -51,6 +57,7 @@ def close_stale_django_connections() -> None:
     connection is closed and reset even if it is not stale.
     """
     db: Any = sys.modules.get("django.db")
+    _this_thread.kept = []
     with _logging_errors():
         if not hasattr(db, "close_old_connections") or not uses_django() or _is_thread_of_test():
             return
@@ -62,6 +69,45 @@ def close_stale_django_connections() -> None:
         for connection in existing_connections(db.connections):
             if has_third_party_backend(connection):
                 _reset(connection, db.connections)
+            elif connection.connection is not None:
+                _keep_or_close(connection)
+
+
+def _keep_or_close(connection: Any) -> None:
+    """Keep an open connection for the next call, unless it may be in a transaction, which would keep its locks."""
+    if not connection.autocommit or _has_raw_transaction(connection.connection):
+        connection.close()
+        return
+    # Let Django test the connection before its next use, as if `CONN_HEALTH_CHECKS` were set.
+    connection.health_check_enabled, connection.health_check_done = True, False
+    _this_thread.kept.append(connection)
+    _watch_forks()
+
+
+def _has_raw_transaction(driver: Any) -> bool:
+    """Return whether sqlite3 or psycopg reports a transaction. Django does not know of one that raw SQL has begun."""
+    status = getattr(getattr(driver, "info", None), "transaction_status", 0)
+    return bool(status or getattr(driver, "in_transaction", False))
+
+
+def database_reuse_s() -> float:
+    """Return for how long `CONN_MAX_AGE` lets this thread reuse all its open connections, or 0 if it has none."""
+    ends_s = [math.inf if one.close_at is None else one.close_at for one in getattr(_this_thread, "kept", ())]
+    return min(ends_s) - time.monotonic() if ends_s else 0  # noqa: TID251  Django sets `close_at` by this clock.
+
+
+@functools.cache
+def _watch_forks() -> None:
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=_close_unused_connections)
+
+
+def _close_unused_connections() -> None:
+    """Close the connections that this call has only inherited, because the processes that it forks would share them."""
+    for connection in getattr(_this_thread, "kept", ()):
+        if not connection.health_check_done:
+            with _logging_errors():
+                connection.close()
 
 
 def existing_connections(connections: Any) -> list[Any]:
@@ -91,6 +137,11 @@ def close_django_connections() -> None:
     with _logging_errors():
         if databases is not None and uses_django() and not _is_thread_of_test():
             databases.close_all()
+    close_cache_connections()
+
+
+def close_cache_connections() -> None:
+    """Close this thread's cache connections."""
     for cache in cache_clients().values():
         with _logging_errors():
             if not any(base.__module__.startswith(_CACHES_WITH_SHARED_POOLS) for base in type(cache).__mro__):
