@@ -5,18 +5,22 @@ Time is divided into *buckets* of five minutes, which are numbered from 1970 on 
 
 Nobody samples the backlog, which is the number of due jobs that have not started. Instead, a tally records when its
 jobs became due and when they started. So it also describes a time at which no instance was running.
+The key `backlog` has these changes by bucket. The optional key `waits` has them by *tick*, so that a chart can show a
+peak within a bucket. Old entries lack it.
 """
 
 import json
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import Any
 
 from leaselib._leases.formats.decoding import required
 from leaselib._leases.formats.entries import Entry
 
 BUCKET_MS = 300_000
+TICK_MS = 2_000
 BUCKETS_PER_HOUR = 12
 BUCKETS_PER_DAY = 24 * BUCKETS_PER_HOUR
 RETENTION_MS = BUCKETS_PER_DAY * BUCKET_MS
@@ -33,26 +37,30 @@ _DECODER = json.JSONDecoder()
 
 @dataclass(slots=True)
 class Tally:
-    """What an instance has counted for one handler. Each key is a bucket.
+    """What an instance has counted for one handler. Each key is a bucket, except in `tick_changes`.
 
     Attributes:
         successes: A histogram of the runs that have succeeded, with the number of runs in each bin of durations.
         failures: The number of runs that have failed.
         backlog_changes: The number of jobs that became due, minus the number that started. It covers only the jobs
             that this instance has started.
+        tick_changes: The same by tick, with the jobs that have waited for a tick or longer.
     """
 
     successes: dict[int, list[int]] = field(default_factory=dict)
     failures: dict[int, int] = field(default_factory=Counter)
     backlog_changes: dict[int, int] = field(default_factory=Counter)
+    tick_changes: dict[int, int] = field(default_factory=Counter)
 
 
 def encode_tallies(tallies: Mapping[str, Tally]) -> str:
     """Return the text of an entry with these tallies, which are given by handler."""
-    fields = {}
+    fields: dict[str, dict[str, Any]] = {}
     for handler, tally in tallies.items():
         successes = {bucket: _pack(histogram) for bucket, histogram in tally.successes.items()}
         fields[handler] = {"successes": successes, "failures": tally.failures, "backlog": tally.backlog_changes}
+        if waits := _pack_ticks(tally.tick_changes):
+            fields[handler]["waits"] = waits
     return json.dumps(fields, separators=(",", ":"))
 
 
@@ -72,6 +80,8 @@ def decode_tally(entry: Entry, handler: str) -> Tally:
     fields, _ = _DECODER.raw_decode(text, key_start + len(json.dumps(handler)) + 1)
     successes = {int(bucket): _unpack(packed) for bucket, packed in fields["successes"].items()}
     tally = Tally(successes, _by_bucket(fields["failures"]), _by_bucket(fields["backlog"]))
+    waits = [required(number, int) for number in fields.get("waits", ())]
+    tally.tick_changes = dict(zip(accumulate(waits[::2]), waits[1::2], strict=True))
     if min(tally.failures.values(), default=0) < 0:
         raise ValueError("a number of failures is negative")
     return tally
@@ -79,6 +89,17 @@ def decode_tally(entry: Entry, handler: str) -> Tally:
 
 def _by_bucket(numbers: dict[str, Any]) -> dict[int, int]:
     return {int(bucket): required(number, int) for bucket, number in numbers.items()}
+
+
+def _pack_ticks(changes: Mapping[int, int]) -> list[int]:
+    """Alternate each tick's distance from the last with its change. So `{90: 5, 93: -5}` becomes `[90, 5, 3, -5]`."""
+    packed = []
+    last_tick = 0
+    for tick, change in sorted(changes.items()):
+        if change:
+            packed += [tick - last_tick, change]
+            last_tick = tick
+    return packed
 
 
 def _pack(histogram: list[int]) -> list[int]:

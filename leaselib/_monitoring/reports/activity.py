@@ -7,8 +7,8 @@ A job was part of the *backlog* from its due time until its start. The tallies d
 the handler's index of due jobs has the rest. A job that was deleted before its start is in neither.
 """
 
-from bisect import bisect_left
-from collections import defaultdict
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -25,13 +25,14 @@ from leaselib._leases.formats.tallies import (
     BUCKETS_PER_DAY,
     BUCKETS_PER_HOUR,
     RETENTION_MS,
+    TICK_MS,
     Tally,
     decode_tally,
     handlers_in,
 )
 from leaselib._leases.requests import FindJobs, ListEntries, Request
 from leaselib._leases.rules import MIN_TIME_MS
-from leaselib._monitoring.listing import COUNT_LIMIT, JobCount
+from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount
 from leaselib._operations.storage import BoundStore
 from leaselib._util.clock import from_ms
 from leaselib._util.formatting import format_duration
@@ -165,10 +166,11 @@ class RecentActivity:
 
 
 class HandlerHistory(NamedTuple):
-    """A handler's activity, and for each period its backlog at the end of each step. The last step ends now."""
+    """A handler's activity, and for each period its backlog at the end of each step, and its peak in each step."""
 
     activity: HandlerActivity
     backlogs: dict[Period, list[JobCount]]
+    peaks: dict[Period, list[JobCount]]
 
 
 def read_activity(store: BoundStore, now_ms: int, earlier: RecentActivity | None = None) -> RecentActivity:
@@ -196,14 +198,17 @@ def read_handler_history(
         FindJobs("due", handler, min_ms=start_ms, max_ms=end_ms - 1, limit=0, count_limit=COUNT_LIMIT + 1)
         for start_ms, end_ms in pairwise([MIN_TIME_MS, *ends_ms])
     ]
-    requests: list[Request[Any]] = [ListEntries(EntryKind.HANDLER_PAUSES), *due_queries]
-    pauses, *found = store.send_requests(requests)
+    oldest_query = FindJobs("due", handler, max_ms=now_ms, limit=SAMPLE_LIMIT)
+    requests: list[Request[Any]] = [ListEntries(EntryKind.HANDLER_PAUSES), oldest_query, *due_queries]
+    pauses, oldest, *found = store.send_requests(requests)
     still_due = [JobCount.up_to(jobs.total, COUNT_LIMIT) for jobs in found]
     if PausesByHandler(pauses).active_global_pause(now_ms):  # A pause of all jobs takes jobs out of the index.
         still_due = [count._replace(capped=True) for count in still_due]
     backlog_at = dict(zip(ends_ms, _backlog(tallies, still_due, ends_ms), strict=True))
     backlogs = {period: [backlog_at[end_ms] for end_ms in _step_ends_ms(period, now_ms)] for period in (HOUR, DAY)}
-    return HandlerHistory(_handler_activity(tallies, now_ms), backlogs)
+    levels = _levels(tallies, [job.time_ms for job in oldest.jobs])
+    peaks = {period: _peaks(levels, backlogs[period], period, now_ms) for period in (HOUR, DAY)}
+    return HandlerHistory(_handler_activity(tallies, now_ms), backlogs, peaks)
 
 
 def _handler_activity(tallies: Sequence[Tally], now_ms: int) -> HandlerActivity:
@@ -258,3 +263,24 @@ def _backlog(tallies: Sequence[Tally], still_due: Sequence[JobCount], ends_ms: S
                 changes[index] += change
     is_capped = accumulate((count.capped for count in still_due), max)
     return [JobCount(max(0, value), capped) for value, capped in zip(accumulate(changes), is_capped, strict=True)]
+
+
+def _levels(tallies: Sequence[Tally], still_due_ms: Iterable[int]) -> dict[int, int]:
+    """Return the backlog after each tick in which it has changed, given the times of the jobs that are still due."""
+    changes = Counter(due_ms // TICK_MS for due_ms in still_due_ms)
+    for tally in tallies:
+        at_bucket_ends = {(bucket + 1) * BUCKET_MS // TICK_MS - 1: n for bucket, n in tally.backlog_changes.items()}
+        changes.update(tally.tick_changes or at_bucket_ends)
+    ticks = sorted(changes)
+    return dict(zip(ticks, accumulate(changes[tick] for tick in ticks), strict=True))
+
+
+def _peaks(levels: dict[int, int], at_ends: list[JobCount], period: Period, now_ms: int) -> list[JobCount]:
+    """Return the largest backlog of each step, given that at its end."""
+    peaks = list(at_ends)
+    starts_ms = [first * BUCKET_MS for first in period.steps(now_ms)]
+    for tick, level in levels.items():
+        if starts_ms[0] <= tick * TICK_MS <= now_ms:
+            index = bisect_right(starts_ms, tick * TICK_MS) - 1
+            peaks[index] = max(peaks[index], peaks[index]._replace(value=level))
+    return peaks

@@ -58,10 +58,10 @@ def activity_cell(activity: Activity) -> Html:
 
 def activity_section(history: HandlerHistory, estimate: Estimate | None, now: datetime) -> Html | None:
     """Show both periods of a handler, unless it has had neither runs nor a backlog."""
-    had_backlog = any(count.value for backlog in history.backlogs.values() for count in backlog)
+    had_backlog = any(count.value for backlog in history.peaks.values() for count in backlog)
     if not history.activity.day.has_runs and not had_backlog:
         return None
-    figures = [_figure(activity, history.backlogs[activity.period], now) for activity in history.activity]
+    figures = [_figure(activity, history, now) for activity in history.activity]
     return join(
         element("section", *figures, class_="activity", aria_label="Activity", data_key="activity"),
         estimate and element("p", with_units(f"The backlog will be {estimate.describe()}."), data_key="estimate"),
@@ -69,19 +69,18 @@ def activity_section(history: HandlerHistory, estimate: Estimate | None, now: da
     )
 
 
-def _figure(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> Html:
+def _figure(activity: Activity, history: HandlerHistory, now: datetime) -> Html:
     period, steps = activity.period, activity.steps
     step_length = format_age(period.step_length * BUCKET_MS / 1000)
     busiest = max(step.succeeded + step.failed for step in steps)
     runs_label = f"Runs per {step_length}: up to {busiest:,}" if busiest else "No runs"
+    backlog, current = history.peaks[period], history.backlogs[period][-1]
     peak = max(backlog)
-    backlog_label = f"Backlog every {step_length}: {backlog[-1]} now, up to {peak}"
+    backlog_label = f"Backlog every {step_length}: {current} now, up to {peak}"
     if peak == JobCount(0):
         backlog_label = "No backlog"
     runs_text = f"{runs_label}. {_describe_failures(activity, now)}"
-    backlog_text = (
-        backlog_label if peak == backlog[-1] else f"{backlog_label}. {_describe_peak(activity, backlog, now)}"
-    )
+    backlog_text = backlog_label if peak == current else f"{backlog_label}. {_describe_peak(activity, backlog, now)}"
     return element(
         "figure",
         element("figcaption", element("strong", period.label.capitalize()), " ", with_units(activity.describe())),
@@ -102,8 +101,8 @@ def _describe_failures(activity: Activity, now: datetime) -> str:
 
 def _describe_peak(activity: Activity, backlog: Sequence[JobCount], now: datetime) -> str:
     """Say when a backlog that has shrunk was largest."""
-    peak_end = activity.steps[backlog.index(max(backlog)) + 1].start
-    return f"It was largest {_ago(peak_end, now)}."
+    later_steps = activity.steps[backlog.index(max(backlog)) + 1 :]
+    return f"It was largest {_ago(later_steps[0].start, now) if later_steps else 'during the last bar'}."
 
 
 def _ago(instant: datetime, now: datetime) -> str:

@@ -196,3 +196,16 @@ def test_failure_in_the_same_batch_as_a_write_is_stored_by_the_next_one():
     worker(world)
     world.advance(3 * MINUTE_MS)
     assert (counts(world.store), len(writes(world))) == ((1, 1), 2)
+
+
+def test_peak_shows_a_backlog_that_comes_and_goes_within_one_bucket():
+    world = World()
+    world.advance(HOUR_MS - START_MS % HOUR_MS + 1_000)
+    world.work = lambda instance, attempt: Work(100)
+    put_jobs(world, 30)
+    world.advance(10_000)
+    worker(world)
+    world.advance(2 * MINUTE_MS)
+    history = read_handler_history(world.store._bind(), "send", world.store_ms)
+    assert [peaks[-1].value for peaks in history.peaks.values()] == [30, 30]
+    assert backlog(world) == [0] * 12
