@@ -34,11 +34,13 @@ class SlotSplit(NamedTuple):
     """A job's failed slots, divided by whether they have the error of a row.
 
     Attributes:
-        target: What a dismissal of the row drops.
+        slots: What a rerun of the row covers, or None if one run does all the job's missing work.
+        target: What a dismissal of the row drops. It keeps a lost slot, even if its rerun has failed with that error.
         others: The failures of the other slots, as far as their runs are still stored.
         kept: The number of all other slots.
     """
 
+    slots: tuple[int, ...] | None
     target: edits.Target
     others: list[JobFailure]
     kept: int
@@ -65,35 +67,22 @@ class SlotErrors(NamedTuple):
 
 
 def split_slots(review: Review, key: str, now_ms: int) -> SlotSplit:
-    """Divide a job's failed slots by the key of its row, which is empty if the job has no row."""
-    state = review.state
+    """Divide a job's missing slots by the key of its row, which is empty if the job has no row."""
+    state, handler = review.state, review.state.facts.handler
     if key and is_repaired_by_one_run(state):
-        return SlotSplit("failures", [], 0)  # All its slots are one piece of work.
+        return SlotSplit(None, "failures", [], 0)  # All its slots are one piece of work.
     lost = MissingWork(state, part="lost")
     last_failures = {run.original_ms: failure_of_run(run) for run in review.open_failures}
-    failures = {
-        slot_ms: last_failures.get(slot_ms, JobFailure(MISSED, slot_ms))
-        for slot_ms in review.open_slots(now_ms)
-        if slot_ms not in lost
-    }
-    in_row = frozenset(slot for slot, one in failures.items() if is_in_group(key, state.facts.handler, one.error))
-    others = [failure for slot_ms, failure in failures.items() if slot_ms not in in_row]
-    if not others and is_in_group(key, state.facts.handler, UNKNOWN):
-        return SlotSplit("failures", [], 0)
-    kept = max(len(others), review.work(now_ms).failed_count - len(in_row))
-    return SlotSplit(in_row if kept else "failures", others, kept)
-
-
-def slots_of_row(review: Review, key: str) -> tuple[int, ...] | None:
-    """Return the missing slots that have the error of a row, or None if one run does the work of them all."""
-    state = review.state
-    if is_repaired_by_one_run(state):
-        return None
-    errors = dict.fromkeys(islice(MissingWork(state, part="lost").slots(), MAX_SKIP_COUNT), MISSED)
-    errors |= dict.fromkeys(islice(MissingWork(state, part="failed").slots(), MAX_SKIP_COUNT), UNKNOWN)
-    errors |= {run.original_ms: failure_of_run(run).error for run in review.open_failures}
-    matching = {error for error in set(errors.values()) if is_in_group(key, state.facts.handler, error)}
-    return tuple(sorted(slot_ms for slot_ms, error in errors.items() if error in matching))
+    failures = {slot: last_failures.get(slot, JobFailure(MISSED, slot)) for slot in review.open_slots(now_ms)}
+    in_row = {slot for slot, failure in failures.items() if is_in_group(key, handler, failure.error)}
+    for ranges, error in ((lost, MISSED), (MissingWork(state, part="failed"), UNKNOWN)):
+        if is_in_group(key, handler, error):
+            in_row |= set(islice(ranges.slots(), MAX_SKIP_COUNT)) - failures.keys()
+    dismissed = frozenset(slot for slot in in_row if slot not in lost)
+    others = [failure for slot, failure in failures.items() if slot not in in_row and slot not in lost]
+    has_all_failures = not others and is_in_group(key, handler, UNKNOWN)
+    kept = 0 if has_all_failures else max(len(others), review.work(now_ms).failed_count - len(dismissed))
+    return SlotSplit(tuple(sorted(in_row)), dismissed if kept else "failures", others, kept)
 
 
 def may_have_hidden_slots(record: JobState) -> bool:

@@ -83,6 +83,10 @@ class MissingWork:
             with_changes(self.state, ranges.replace(self.state.facts, entries)), self.open_slots & chosen
         )
 
+    def count_besides(self, slots: Iterable[int]) -> int:
+        """Count the slots of this work that are not among the given ones."""
+        return max(0, self.failed_count + self.lost_count - sum(slot_ms in self for slot_ms in slots))
+
     @property
     def known_count(self) -> int:
         """The number of `slots`. Like all counts, it stops at `MAX_SKIP_COUNT` for each range."""
