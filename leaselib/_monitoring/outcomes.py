@@ -1,7 +1,8 @@
 """Decide what became of a run or a slot, why, and which actions apply to it. Every screen shows this verdict.
 
 A run's stored `status` says only how its call ended. The job's record says whether its work is still missing, and the
-later runs show whether that work has been done since. A failure that neither of them accounts for was dismissed.
+later runs show whether that work has been done since. A failure that neither of them accounts for was dismissed,
+or dropped in a review. Only the record of a one-off tells these two apart.
 """
 
 from collections.abc import Sequence
@@ -78,12 +79,13 @@ class Gap(NamedTuple):
         return self.kind in ("lost", "failed")
 
 
+_BEING_RERUN = "a rerun is queued or running"
 _IN_DOUBT = Verdict(Outcome.IN_DOUBT, "the store has lost data, so this work waits for a review")
 
 
 def ending_of(run: Run) -> Outcome:
     """Return how a run itself has ended, whatever has become of its slot since."""
-    if run._is_discarded:
+    if run._has_mark("discarded"):
         return Outcome.DISCARDED
     if run.status == "failed" and (run.error or "").startswith(CANCELLED_PREFIX):
         return Outcome.CANCELLED
@@ -98,6 +100,11 @@ def outcome_of_attempt(run: Run, attempt: Attempt) -> str:
 def verdict_on(entry: Run | Gap, job: JobView, recent: Sequence[Run] = ()) -> Verdict:
     """Return what became of a run or a gap. `recent` has the job's latest runs, newest first."""
     verdict = _verdict_on_gap(entry, job) if isinstance(entry, Gap) else _verdict_on_run(entry, job, recent)
+    if (
+        isinstance(entry, Gap)
+        and sum(entry.first <= slot <= entry.last for slot in job._slots_being_rerun) >= entry.slot_count
+    ):
+        return Verdict(verdict.outcome, f"{verdict.why}; {_BEING_RERUN}")
     return verdict._replace(actions="none") if job.removed else verdict
 
 
@@ -132,7 +139,7 @@ def _verdict_on_gap(gap: Gap, job: JobView) -> Verdict:
     if gap.reason:
         return Verdict(Outcome.SKIPPED, explain_skip(gap.reason, gap.streak), "repeat")
     covered = "covered by a later success, " if success_covers_missed(job) else ""
-    return Verdict(Outcome.SKIPPED, f"{covered}paused, dismissed or otherwise skipped", "repeat")
+    return Verdict(Outcome.SKIPPED, f"{covered}paused, dismissed, dropped in a review or otherwise skipped", "repeat")
 
 
 def _explain_loss(gap: Gap, job: JobView) -> str:
@@ -153,7 +160,7 @@ def _verdict_on_run(run: Run, job: JobView, recent: Sequence[Run]) -> Verdict:
     if _is_in_doubt(slot, job) or (is_one_off and job._times_in_doubt):
         return Verdict(ending) if ending in (Outcome.SUCCESS, Outcome.DISCARDED) else _IN_DOUBT
     if slot in job._slots_being_rerun:
-        return Verdict(ending, "a rerun is queued or running")
+        return Verdict(ending, _BEING_RERUN)
     if gap_at(slot, job).is_listed:
         return Verdict(ending, "", "repair")
     if ending is Outcome.SUCCESS:
@@ -171,7 +178,7 @@ def _explain_unlisted_failure(
         return ending, "its error matches discard_on, so it needs no rerun"
     if job._phase is Phase.DROPPED:
         return Outcome.DROPPED, ""
-    if run._is_extra:
+    if run._has_mark("extra"):
         return ending, "an extra run leaves no work missing"
     later = [other for other in recent if other.slot > run.slot]
     rerun_endings = [ending_of(other) for other in later if other.rerun_of == slot]
@@ -191,5 +198,5 @@ def _explain_unlisted_failure(
     if may_be_open or not knows_later_runs:
         return ending, ""
     if ending is Outcome.FAILED:
-        return Outcome.DISMISSED, ""
-    return ending, "it was dismissed, or its call returned later"  # Such a late success leaves no run.
+        return Outcome.DISMISSED, "" if is_one_off else "it was dismissed, or dropped in a review"
+    return ending, "it was dismissed or dropped in a review, or its call returned later"  # That leaves no run.

@@ -42,6 +42,7 @@ class LoggedAction(NamedTuple):
 
     entry: AuditEntry
     by_application: bool
+    is_early_start: bool
 
 
 @contextmanager
@@ -70,11 +71,11 @@ def read_audit_log(store: BoundStore) -> list[LoggedAction]:
     return list(skip_invalid(_decode, sorted(by_name.values(), key=attrgetter("at_ms", "text"), reverse=True)))
 
 
-def by_origin(actions: list[LoggedAction]) -> dict[str, list[AuditEntry]]:
+def by_origin(actions: list[LoggedAction]) -> dict[str, list[LoggedAction]]:
     """Return the entries of operators and those of the application, each under its title unless there are none."""
     sections = {
-        "Actions of operators": [action.entry for action in actions if not action.by_application],
-        "Calls of the application": [action.entry for action in actions if action.by_application],
+        "Actions of operators": [action for action in actions if not action.by_application],
+        "Calls of the application": [action for action in actions if action.by_application],
     }
     return {title: entries for title, entries in sections.items() if entries}
 
@@ -93,4 +94,4 @@ def _decode(stored: Entry) -> LoggedAction:
         previous=record.previous,
         selection=record.selection,
     )
-    return LoggedAction(entry, record.by_application)
+    return LoggedAction(entry, record.by_application, record.is_early_start)

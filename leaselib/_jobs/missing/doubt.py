@@ -64,7 +64,7 @@ def of_job(state: JobState) -> Doubt | None:
 
 
 def times_in_doubt(state: JobState) -> tuple[range, ...]:
-    """Return the periods whose slots only a review may start. That of a held job's due time has no end."""
+    """Return the periods whose slots only a review may start. A held job's slots count from its due time onward."""
     found = of_job(state)
     if found is None:
         return ()
@@ -72,6 +72,16 @@ def times_in_doubt(state: JobState) -> tuple[range, ...]:
     if found.due_ms is not None:
         periods.append(range(found.due_ms, MAX_TIME_MS))
     return tuple(periods)
+
+
+def past_slots(state: JobState, now_ms: int) -> list[MissingRange]:
+    """Return the slots in doubt, with those that have passed while a recurring job was held."""
+    found = of_job(state)
+    if found is None:
+        return []
+    if found.due_ms is None or is_one_off(state):
+        return list(found.slots)
+    return [*found.slots, *slots_between(schedule_text_of(state), found.due_ms, now_ms)]
 
 
 def has_slot(state: JobState, slot_ms: int) -> bool:

@@ -7,9 +7,6 @@ from typing import NamedTuple
 
 from leaselib._leases.formats.decoding import optional, required
 
-EARLY_START = "early start"
-"""The `selection` of the `reschedule` with which `run_now` starts a waiting one-off."""
-
 
 class ActionRecord(NamedTuple):
     """An operator action. It is both an audit log entry and a notification to the running instances."""
@@ -24,6 +21,7 @@ class ActionRecord(NamedTuple):
     previous: str | None = None  # The schedule before a change or a deletion.
     selection: str | None = None  # What it selects, such as "handler remind". For a bulk action, None means all.
     by_application: bool = False  # Whether it came from Python, instead of a command or the dashboard.
+    is_early_start: bool = False  # Whether it is the `reschedule` with which `run_now` starts a waiting one-off.
 
     def encode(self) -> str:
         """Return the entry text."""
@@ -35,6 +33,7 @@ class ActionRecord(NamedTuple):
             "previous": self.previous,
             "selection": self.selection,
             "application": self.by_application or None,
+            "early": self.is_early_start or None,
         }
         present = {key: value for key, value in if_set.items() if value is not None}
         return json.dumps({**always, **present})
@@ -54,6 +53,7 @@ class ActionRecord(NamedTuple):
             previous=optional(fields.get("previous"), str),
             selection=optional(fields.get("selection"), str),
             by_application=fields.get("application") is True,
+            is_early_start=fields.get("early") is True,
         )
 
 
@@ -72,8 +72,7 @@ class AuditEntry:
         until: The end of a timed pause.
         schedule: The new schedule override, or None for a reset.
         previous: The schedule that a change has replaced, or that of a cancelled one-off.
-        selection: Which jobs a bulk action covers, such as `handler remind`. None if it covers all jobs. It is
-            `early start` for the `reschedule` with which `run_now` starts a waiting one-off.
+        selection: Which jobs a bulk action covers, such as `handler remind`. None if it covers all jobs.
     """
 
     at: datetime

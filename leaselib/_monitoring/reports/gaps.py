@@ -51,11 +51,10 @@ def find_gaps(state: JobState, runs: Sequence[Run], now_ms: int) -> list[Gap]:
             continue  # The history still has its runs.
         kind: GapKind = "failed" if missing.has_run else "lost"
         gaps.append(_gap(missing, kind, missing.reason))
-    if in_doubt := doubt.of_job(state):
-        run_slots = {to_ms(run.slot) for run in runs}
-        gaps += [
-            _gap(span, "doubt") for span in in_doubt.slots if span.slot_count > 1 or span.first_ms not in run_slots
-        ]
+    run_slots = {to_ms(run.slot) for run in runs}
+    for span in doubt.past_slots(state, now_ms):
+        if span.slot_count > 1 or span.first_ms not in run_slots:
+            gaps.append(_gap(span, "doubt"))
     schedule = schedule_of(state)
     if schedule is not None:
         gaps += _unlisted_gaps(state, schedule, sorted(runs, key=lambda run: run.slot), now_ms)

@@ -239,7 +239,9 @@ def describe_progress(progress: RepairProgress) -> list[str]:
     if total.unqueued:
         sentences.append(f"Continuing would make {pluralize(total.unqueued, 'call')}.")
     if total.left_out:
-        sentences.append(f"A repair leaves out {pluralize(total.left_out, 'call')} for work that is cancelled, hung or in doubt.")
+        sentences.append(
+            f"A repair leaves out {pluralize(total.left_out, 'call')} for work that is cancelled, hung or in doubt."
+        )
     return [*sentences, *describe_waits(progress.waiting)]
 
 

@@ -5,7 +5,7 @@ from datetime import datetime
 from leaselib._jobs.definitions.slots import read_schedule
 from leaselib._monitoring.outcomes import Outcome, ending_of
 from leaselib._monitoring.phases import Phase
-from leaselib._monitoring.problems import Status, job_problems, last_run_was_cancelled
+from leaselib._monitoring.problems import Status, job_problems
 from leaselib._monitoring.reports.display import is_being_cancelled, lease_state
 from leaselib._monitoring.views import JobView
 from leaselib.schedules import At
@@ -76,8 +76,8 @@ def describe_outcome(job: JobView, status: Status) -> str | None:
     match status:
         case Status.FAILED if job.missed:  # A stored job's last slot was lost, as when a one-off exceeds `max_late`.
             return "missed"
-        case Status.FAILED if last_run_was_cancelled(job):
-            return Status.CANCELLED.label
+        case Status.FAILED if job.last and ending_of(job.last) in (Outcome.CANCELLED, Outcome.INTERRUPTED):
+            return ending_of(job.last)
         case Status.WAITING | Status.SUCCESS | Status.DISMISSED if is_cancelled_one_off(job):
             return Status.CANCELLED.label
         case Status.DISMISSED if job._phase is Phase.DROPPED:

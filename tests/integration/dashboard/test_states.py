@@ -448,3 +448,8 @@ def test_handlers_that_keep_failing_share_their_advice(site, capsys):
     run_command(["status"], "memory://", site.store)
     for text in (page.text, " ".join(capsys.readouterr().out.split())):
         assert text.count("The tries continue") == 1
+
+
+def test_banner_says_what_to_do_about_a_cancelled_one_off(shop):
+    cancelled(shop, "reminder")
+    assert "If you still need the cancelled work, rerun its slot" in shop.page().text

@@ -1,15 +1,16 @@
 """Every screen says the same about a run or a slot, and offers the same actions."""
 
+import json
 import os
 import signal
 import time
 from contextlib import closing
+from dataclasses import asdict
 from datetime import timedelta
 
 import pytest
 
 from leaselib import At, Every, RunRefusedError, Scheduler, open_store, overview
-from leaselib._leases.formats.audit import EARLY_START
 from leaselib._monitoring.failures import common_error
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
@@ -109,6 +110,31 @@ def failed_and_in_doubt(site, cli):
     restore_after(site, cli, hours=0.1)
 
 
+def dropped(site, cli):
+    in_doubt(site, cli)
+    cli(site.store, "review", "bill", "--drop", "--yes")
+    site.advance(hours=1)
+
+
+def failed_and_dropped(site, cli):
+    failed_and_in_doubt(site, cli)
+    cli(site.store, "review", "bill", "--drop", "--yes")
+
+
+def passed_during_a_hold(site, cli):
+    add_uploads(site, Every(hours=1))
+    restore_after(site, cli, hours=0.1)
+    site.advance(hours=3)
+    return "file"
+
+
+def lost_and_queued(site, _cli):
+    site.stay_down_for(2)
+    site.store.pause("bill")
+    plan = site.submit(site.open(), "rerun_missing")
+    site.submit(plan, "rerun_missing")
+
+
 OUTCOMES = [
     (succeeded, "success", "", REPEAT),
     (failed, "failed", "", REPAIR),
@@ -120,6 +146,10 @@ OUTCOMES = [
     (skipped, "skipped", "paused", REPEAT),
     (in_doubt, "in doubt", "waits for a review", NONE),
     (failed_and_in_doubt, "in doubt", "waits for a review", NONE),
+    (passed_during_a_hold, "in doubt", "waits for a review", NONE),
+    (dropped, "skipped", "dropped in a review", REPEAT),
+    (failed_and_dropped, "failed, dismissed", "dropped in a review", REPEAT),
+    (lost_and_queued, "lost", "a rerun is queued", NONE),
 ]
 
 
@@ -229,12 +259,45 @@ def test_no_route_reruns_a_slot_in_doubt(site, cli, prepare):
     assert site.done == [f"{SLOT:%H:%M}"]
 
 
-def test_slot_that_passes_while_its_job_is_held_cannot_be_rerun(site, cli):
-    add_uploads(site, Every(hours=1))
-    restore_after(site, cli, hours=0.1)
-    site.advance(hours=1)
-    with pytest.raises(RunRefusedError, match="in doubt"):
-        site.store.rerun("file", SLOT)
+def test_slot_that_passes_while_its_job_is_held_can_be_rerun_as_advised(site, cli):
+    job = passed_during_a_hold(site, cli)
+    advice = cli(site.store, "rerun", job, format_iso(SLOT), code=1)
+    assert "`leaselib review memory:// file --upcoming --release`" in advice
+    cli(site.store, "review", job, "--upcoming", "--release")
+    site.advance(minutes=1)
+    assert site.store.rerun(job, SLOT).rerun_of == SLOT
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_covering_rerun_waits_for_the_review_of_all_slots(site, cli, is_stored):
+    site.scheduler.stop()
+    if is_stored:
+        site.scheduler.handler("copy", covers_missed=True)(lambda ctx: site.work(ctx))
+        site.scheduler.put_job("sync", "copy", Every(hours=1))
+    else:
+        site.scheduler.add(lambda ctx: site.work(ctx), Every(hours=1), name="sync", covers_missed=True)
+    site.scheduler.start()
+    site.advance(minutes=1)
+    restore_after(site, cli, hours=3)
+    if is_stored:
+        cli(site.store, "review", "sync", "--upcoming", "--release")
+    site.done.clear()
+    cli(site.store, "review", "sync", format_iso(SLOT), "--release")
+    assert "in doubt" in cli(site.store, "rerun", "sync", "--missing", "--yes")
+    for slot in (None, SLOT):
+        with pytest.raises(RunRefusedError, match="in doubt"):
+            site.store.rerun("sync", slot)
+    site.advance(minutes=1)
+    assert site.done == []
+
+    cli(site.store, "review", "sync", "--release")
+    cli(site.store, "rerun", "sync", "--missing", "--yes")
+    assert site.done == ["sync"]
+
+
+def test_runs_suggests_no_rerun_of_a_slot_that_may_have_been_dropped(site, cli):
+    dropped(site, cli)
+    assert "leaselib rerun" not in cli(site.store, "runs", "bill")
 
 
 def test_one_off_in_doubt_offers_no_run_and_says_when_it_was_dropped(site, cli):
@@ -280,6 +343,61 @@ def test_rerun_all_beside_an_error_keeps_to_its_slots_even_when_continued(site):
     assert (len(job.failed_slots), len(job.lost)) == (2, 1)
 
 
+def test_repair_of_an_error_counts_the_slots_whose_error_is_no_longer_stored(site):
+    site.fail_for(130)
+    failures = site.open("/failures")
+    (url,) = failures.findall(r'href="(failures\?[^"]*cause=[^"]*)"')
+    row = site.open("/" + url.replace("&amp;", "&"))
+    ((count, kept),) = row.findall(r"dismisses (\d+) failed slots.*?It keeps (\d+) failed")
+    assert int(count) + int(kept) == 130
+    plan = site.submit(failures, "rerun_all_missing", 1)
+    assert f"({count} calls)" in plan.text
+    assert f"leaves out {kept} other missing slots" in plan.text
+    url = start_repair(site, 1)
+    for _ in range(3):
+        site.advance(minutes=2)
+        if forms_for(page := site.open(url), "rerun_all_missing"):
+            site.submit(site.submit(page, "rerun_all_missing"), "rerun_all_missing")
+    assert len(site.done) == int(count)
+    assert "finished, but other slots are still missing" in page.text
+    assert f"leaves out {kept} other missing slots" in page.text
+
+
+@pytest.mark.parametrize("slot", [None, SLOT], ids=["extra run", "repetition"])
+def test_later_discard_does_not_change_a_finished_repair(site, slot):
+    add_uploads(site, Every(hours=1))
+    site.errors["file"] = ConnectionError("down")
+    site.advance(hours=1)
+    site.errors.clear()
+    url = start_repair(site)
+    site.advance(minutes=1)
+    site.errors["file"] = GoneError("no such file")
+    site.store.rerun("file", slot) if slot else site.store.run_now("file")
+    site.advance(minutes=1)
+    assert badges(site.open(url).body) == ["done"]
+
+
+@pytest.mark.parametrize("has_finished", [True, False])
+def test_repair_neither_counts_nor_stops_the_reruns_of_another(site, has_finished):
+    site.errors["bill"] = KeyError("price")
+    site.advance(hours=3)
+    site.fail_for(2)
+    if not has_finished:
+        site.store.pause("bill")
+    url = start_repair(site, 1)
+    site.advance(minutes=1)
+    site.store.pause("bill")
+    start_repair(site)
+    page = site.open(url)
+    if has_finished:
+        assert "2 of 2 calls" in page.text
+        assert not forms_for(page, "stop_all_repairs")
+    else:
+        assert "This drops 2 queued reruns" in page.text
+        site.submit(page, "stop_all_repairs")
+    assert overview(site.store, ["bill"])[0].queued_reruns == 3
+
+
 def test_link_to_lost_slots_keeps_its_handler(site):
     site.scheduler.put_job("digest", "mail", Every(hours=1))
     site.stay_down_for(3)
@@ -310,7 +428,27 @@ def test_early_start_is_not_logged_as_a_new_schedule(site, cli):
     site.scheduler.put_job("hello", "mail", At(site.store.now() + timedelta(days=1)))
     site.store.run_now("hello")
     assert "started the one-off hello early" in site.open("/audit").text
-    assert f"hello ({EARLY_START}) run the one-off now" in cli(site.store, "audit")
+    assert "hello run the one-off now" in cli(site.store, "audit")
+    (entry,) = json.loads(cli(site.store, "audit", "--json"))["acts"]
+    assert (entry["verb"], entry["selection"]) == ("reschedule", None)
+
+
+def test_run_has_only_public_fields(site, cli):
+    (run,) = site.store.runs(discarded(site, cli))
+    assert [name for name in asdict(run) if name.startswith("_")] == []
+
+
+def test_status_says_that_the_last_run_was_discarded(site, cli):
+    output = cli(site.store, "status", discarded(site, cli))
+    assert "1 failed or discarded" in output
+    assert "discarded: " in output
+
+
+def test_reset_has_its_own_title(site):
+    site.store.reschedule("bill", Every(hours=2))
+    page = site.submit(site.open(), "reschedule", schedule="", preview="1")
+    assert "<title>Reset schedule" in page.body
+    assert "Reset the schedule of bill" in page.text
 
 
 def test_handler_with_only_failed_jobs_opens_them(site):

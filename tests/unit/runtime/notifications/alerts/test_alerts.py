@@ -346,6 +346,14 @@ def test_subject_of_each_event(inbox, name, reason, subjects):
     assert inbox.subjects == subjects
 
 
+def test_alert_about_a_lost_lease_says_that_the_run_may_be_held(inbox):
+    timeline = Timeline(inbox)
+    timeline.emit("lost", "refused", "sync")
+    timeline.wait(10)
+    (body,) = inbox.texts
+    assert "unless the store has lost data and holds the run for `leaselib review" in body
+
+
 @pytest.mark.parametrize(
     ("reason", "attempt", "subjects"), [("reset", None, ["The job store has lost data"]), ("unreachable", 1, [])]
 )
