@@ -519,7 +519,7 @@ def test_one_off_in_doubt_is_shown_as_such_and_cannot_be_started(site, job):
     site.records.start("b", handlers=("remind",))
     (view,) = overview(site.store, [job])
     assert (view.state, view.finished, view.has_own_pause, view.paused.actor) == ("waiting", False, False, "restore")
-    assert "waits for the review" in site.cli(f"status {job}")
+    assert "waits for a review" in site.cli(f"status {job}")
     assert "no resume ends" in " ".join(site.cli(f"resume {job}").split())
     with pytest.raises(RunRefusedError, match="in doubt"):
         site.store.run_now(job)
