@@ -154,6 +154,26 @@ def test_hold_is_repeated_only_after_an_outage_of_a_running_instance(store, is_t
     assert (advice in emit.call_args.kwargs["error"], instance.open_rewinds) == (True, 0)
 
 
+@pytest.mark.parametrize("failing", [None, "hold", "record"])
+def test_loss_is_recorded_after_the_hold_and_neither_step_depends_on_the_other(store, caplog, failing):
+    steps, emit = [], mock.Mock()
+
+    def step(name):
+        steps.append(name)
+        if name == failing:
+            raise StoreError("No.", transient=False)
+
+    with (
+        mock.patch.object(RewindHold, "apply", side_effect=lambda: step("hold")),
+        mock.patch("leaselib._engine.runtime.rewinds.record_loss", side_effect=lambda *_: step("record")),
+    ):
+        instance = SimpleNamespace(open_rewinds=1)
+        Rewinds(store, inline_group(), instance, emit=emit, is_stopping=lambda: False).start(LONG_LOSS)
+    assert steps == ["hold", "record"]
+    assert ("Cause: No." in emit.call_args.kwargs["error"]) == (failing == "hold")
+    assert ("was not recorded" in caplog.text) == (failing == "record")
+
+
 def test_hold_uses_no_connection_from_before_the_rewind(store):
     stale = mock.Mock()
     store._request_pool.idle.append(stale)

@@ -204,8 +204,8 @@ def test_loss_that_leaves_nothing_in_doubt_is_shown_until_its_review(incident, t
         until(lambda: LOST_DATA in site.alerts, "the alert", within_s=60)
         until(lambda: "The store lost data at" in status_text(url, capsys), "the problem")
         site.scheduler.stop()
-        since = "at any earlier time" if incident is flushed_redis else "since 2"
-        assert f"Jobs that were created {since}" in status_text(url, capsys)
+        missing = "Any job may be missing" if incident is flushed_redis else "Jobs that were created since 2"
+        assert missing in status_text(url, capsys)
         assert main(["review", url]) == 0
         assert "This is now acknowledged" in " ".join(capsys.readouterr().err.split())
         assert "lost data" not in status_text(url, capsys)

@@ -1,5 +1,6 @@
 """The thread that holds work and sends the alert after the store has gone back in time. See `core.rewind_watch`."""
 
+import logging
 from collections.abc import Callable
 from functools import partial
 
@@ -21,6 +22,7 @@ GRACE_MS = 10_000
 If the old primary has gone silent, another instance reaches the new one only after its request has timed out.
 """
 RETRY_S = 0.5
+_logger = logging.getLogger("leaselib.store")
 
 
 class Rewinds:
@@ -63,25 +65,35 @@ class Rewinds:
 
     def _hold(self, rewind: Rewind) -> bool:
         """Hold the work and report the rewind. Return False if the store was emptied, which the core reports itself."""
-        hold, problem = RewindHold(self._store._bind(), rewind), None
+        hold, was_emptied = RewindHold(self._store._bind(), rewind), False
+
+        def hold_unless_emptied() -> None:
+            nonlocal was_emptied
+            was_emptied = _was_emptied(rewind, self._store.ping().epoch)
+            if not was_emptied:
+                hold.apply()
+
+        # Hold the work first, because `review` acknowledges a recorded loss if it finds nothing in doubt.
+        problem = self._retry(hold_unless_emptied)
+        if cause := self._retry(partial(record_loss, self._store._bind(), rewind)):
+            _logger.warning("The loss of data was not recorded, so `status` and the dashboard omit it: %s", cause)
+        if not was_emptied:
+            with self._group.lock:
+                self._report(rewind, len(hold.jobs), problem)
+        return not was_emptied
+
+    def _retry(self, action: Callable[[], None]) -> str | None:
+        """Repeat an action until it succeeds. Return its error if that is permanent, or if the instance is stopping."""
         while True:
             self._store._request_pool.shrink(0)  # An idle connection may lead to a silent primary, and cost the grace.
             try:
                 with self._store.temporary_connections(), Patience():
-                    was_emptied = _was_emptied(rewind, self._store.ping().epoch)
-                    record_loss(self._store._bind(), rewind)
-                    if was_emptied:
-                        return False
-                    hold.apply()
-                break
+                    action()
+                return None
             except StoreError as error:
                 if not error.transient or self._is_stopping():
-                    problem = str(error)
-                    break
+                    return str(error)
             clock.sleep(RETRY_S)
-        with self._group.lock:
-            self._report(rewind, len(hold.jobs), problem)
-        return True
 
     def _report(self, rewind: Rewind, held_count: int, problem: str | None) -> None:
         with invoked_as(self._store._client.invocation):

@@ -1,4 +1,4 @@
-"""A thread pool with one queue and one condition.
+"""A thread pool with one queue and one lock.
 
 Invariant: while a task is queued, some thread has been woken or started, and is about to inspect the queue. The
 exception is that no thread could be started, which sets `spawn_error`.

@@ -7,7 +7,7 @@
 | `presence` | What each instance reports about itself |
 | `progress` | What a handler reports about its run |
 | `tallies` | How many runs of each handler an instance has ended, and when |
-| `restores` | How far the last restore has got |
+| `restores` | How far the last restore has got, and when the store last lost data |
 | `limits` | A handler's `concurrency` and `rate`, and which instance has its turn |
 | `checkpoints`, `diagnostics` | A run's checkpoint, result, traceback and log records |
 | `argument_types` | The arguments that JSON lacks |

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from leaselib._jobs.pauses.entries import PausesByHandler
 from leaselib._leases.formats.decoding import skip_invalid
 from leaselib._leases.formats.entries import Entry, EntryKind
+from leaselib._leases.formats.presence import Instance
 from leaselib._leases.formats.tallies import (
     BIN_DURATIONS_MS,
     BUCKET_MS,
@@ -32,16 +33,18 @@ from leaselib._leases.formats.tallies import (
 )
 from leaselib._leases.requests import FindJobs, ListEntries, Request
 from leaselib._leases.rules import MIN_TIME_MS
+from leaselib._monitoring.causes import format_utc
+from leaselib._monitoring.fleet_problems import is_late
 from leaselib._monitoring.listing import COUNT_LIMIT, SAMPLE_LIMIT, JobCount
 from leaselib._operations.storage import BoundStore
-from leaselib._util.clock import from_ms
+from leaselib._util.clock import from_ms, to_ms
 from leaselib._util.formatting import format_duration
 
 MAX_COMMIT_DELAY_MS = 2_000
 """An entry can become visible this long after the time that it bears."""
 COUNTS_NOTE = (
-    "The last hour and the last day count runs, including those that were repeated since. They can be a minute behind, "
-    "and lack the last minute of an instance that has crashed."
+    "The figures for the last hour and the last day count runs, and can be a minute behind. A failed run still counts "
+    "after its job has succeeded."
 )
 
 
@@ -171,6 +174,20 @@ class HandlerHistory(NamedTuple):
     activity: HandlerActivity
     backlogs: dict[Period, list[JobCount]]
     peaks: dict[Period, list[JobCount]]
+
+
+def describe_lost_counts(instances: Iterable[Instance], now_ms: int) -> str | None:
+    """Return a warning if an instance with handlers has stopped reporting in the last day without a clean shutdown."""
+    silent = [one for one in instances if one.handlers and not one.stopped and (is_late(one) or not one.alive)]
+    last = max(silent, key=lambda one: one.seen, default=None)
+    periods = [one.label for one in (HOUR, DAY) if last and to_ms(last.seen) >= one.steps(now_ms)[0] * BUCKET_MS]
+    if last is None or not periods:
+        return None
+    return (
+        f"The figures for the {' and the '.join(periods)} may be too low, because instance {last.name} stopped "
+        f"reporting at {format_utc(last.seen)}. A crash loses up to a minute of counted runs. The numbers of waiting, "
+        "running and failed jobs are not affected."
+    )
 
 
 def read_activity(store: BoundStore, now_ms: int, earlier: RecentActivity | None = None) -> RecentActivity:

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from leaselib._monitoring.failures import common_error, group_keys
 from leaselib._monitoring.listing import SAMPLE_LIMIT, Counts, JobCount
@@ -16,6 +16,8 @@ MAX_ROWS_PER_HANDLER = 10
 """A handler with more jobs than this gets a single row."""
 MAX_CAUSES = 4
 """The jobs of a handler in one state form at most this many groups. The last takes all the rarer errors."""
+BACKLOG_AGE = timedelta(seconds=5)
+"""A handler ranks before the other healthy ones if one of its jobs has been due for this long."""
 _UNEVENTFUL = (Status.WAITING, Status.FINISHED, Status.SUCCESS)
 _CLOSED = (Status.DISMISSED, Status.DISCARDED, Status.CANCELLED)
 """The outcomes that are no success, but need no attention."""
@@ -230,11 +232,12 @@ def first_rows(rows: Sequence[SummaryRow], limit: int) -> list[SummaryRow]:
     return kept
 
 
-def _rank(row: SummaryRow, now: datetime) -> tuple[Status, bool, str]:
+def _rank(row: SummaryRow, now: datetime) -> tuple[Status, bool, bool, str]:
     status = row.status if isinstance(row, HandlerRow) else status_of(row, now)
     is_stored = isinstance(row, HandlerRow) or row.handler is not None
+    has_backlog = isinstance(row, HandlerRow) and row.next is not None and row.next <= now - BACKLOG_AGE
     # All healthy states rank alike, so that a row does not move whenever a run starts or ends.
-    return status if status.needs_operator else Status.SUCCESS, is_stored, row.name
+    return status if status.needs_operator else Status.SUCCESS, is_stored, not has_backlog, row.name
 
 
 def _handler_row(handler: str, jobs: list[JobView], survey: Survey, now: datetime) -> HandlerRow:

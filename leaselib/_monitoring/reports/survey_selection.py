@@ -17,8 +17,9 @@ from typing import NamedTuple
 from leaselib._leases.records import JobState
 from leaselib._leases.requests import FindJobs
 from leaselib._monitoring.listing import SAMPLE_LIMIT, Counts, JobCount, JobFilter, JobListing
-from leaselib._monitoring.reports.summary import MAX_ROWS_PER_HANDLER, Survey, summarize
+from leaselib._monitoring.reports.summary import BACKLOG_AGE, MAX_ROWS_PER_HANDLER, Survey, summarize
 from leaselib._monitoring.views import JobView
+from leaselib._util.clock import from_ms, to_ms
 
 MAX_WATCHED_JOBS = 25
 """How many jobs `jobs_to_watch` returns at most.
@@ -66,10 +67,13 @@ def interleave_kinds(kinds: Mapping[str, Hashable], limit: int) -> list[str]:
 
 def handlers_to_omit(listing: JobListing, handlers: set[str], flagged: set[str], limit: int) -> set[str]:
     """Return the handlers that a screen with `limit` rows for handlers has no room for, and that show no problem."""
+    if len(handlers) <= limit:
+        return set()
     with_waiting_jobs = set(listing.handlers_with_waiting_jobs)
-    surplus = set(sorted(handlers, key=lambda name: (name not in with_waiting_jobs, name))[limit:]) - flagged
-    if not surplus:
-        return surplus
+    long_due = FindJobs("handlers", max_ms=to_ms(from_ms(listing.now_ms) - BACKLOG_AGE))
+    with_backlog = set(listing.candidates([long_due], len(handlers)))
+    ranked = sorted(handlers, key=lambda name: (name not in with_backlog, name not in with_waiting_jobs, name))
+    surplus = set(ranked[limit:]) - flagged
     served = {name for instance in listing.fleet.running for name in instance.handlers}
     # A job that cannot run has no flag until it is overdue, so look at the jobs that are nearest to that.
     nearest = listing.scan_records(listing.candidates([FindJobs("overdue")], MAX_WATCHED_JOBS))

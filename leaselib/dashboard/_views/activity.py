@@ -8,10 +8,12 @@ import math
 from collections.abc import Sequence
 from datetime import datetime
 
+from leaselib._leases.formats.presence import Instance
 from leaselib._leases.formats.tallies import BUCKET_MS
 from leaselib._monitoring.listing import JobCount
-from leaselib._monitoring.reports.activity import COUNTS_NOTE, Activity, HandlerHistory
+from leaselib._monitoring.reports.activity import COUNTS_NOTE, Activity, HandlerHistory, describe_lost_counts
 from leaselib._monitoring.reports.backlogs import Estimate
+from leaselib._util.clock import to_ms
 from leaselib.dashboard._html import Html, element, join
 from leaselib.dashboard._views.components import absolute_time, format_age, note, with_units
 
@@ -56,7 +58,14 @@ def activity_cell(activity: Activity) -> Html:
     )
 
 
-def activity_section(history: HandlerHistory, estimate: Estimate | None, now: datetime) -> Html | None:
+def lost_counts_note(instances: Sequence[Instance], now: datetime) -> Html | None:
+    warning = describe_lost_counts(instances, to_ms(now))
+    return element("p", warning, data_key="lost-counts") if warning else None
+
+
+def activity_section(
+    history: HandlerHistory, estimate: Estimate | None, instances: Sequence[Instance], now: datetime
+) -> Html | None:
     """Show both periods of a handler, unless it has had neither runs nor a backlog."""
     had_backlog = any(count.value for backlog in history.peaks.values() for count in backlog)
     if not history.activity.day.has_runs and not had_backlog:
@@ -65,6 +74,7 @@ def activity_section(history: HandlerHistory, estimate: Estimate | None, now: da
     return join(
         element("section", *figures, class_="activity", aria_label="Activity", data_key="activity"),
         estimate and element("p", with_units(f"The backlog will be {estimate.describe()}."), data_key="estimate"),
+        lost_counts_note(instances, now),
         note(COUNTS_NOTE),
     )
 

@@ -1,5 +1,6 @@
 """The first page and the commands report losses of data and silent instances, and say when a backlog will be done."""
 
+import json
 from datetime import timedelta
 
 import pytest
@@ -14,7 +15,7 @@ from leaselib._leases.requests import PutEntry
 from leaselib._operations.rewinds import record_loss
 from leaselib._util.clock import to_ms
 from leaselib.cli import run_command
-from leaselib.dashboard import dashboard
+from leaselib.dashboard import _caches, dashboard
 from leaselib.dashboard._views.components import age_note
 from leaselib.testing import Simulation
 from tests.support.operators.dashboard import allow_all, fetch
@@ -63,6 +64,35 @@ def test_losses_add_up_until_their_review_and_a_late_instance_does_not_reopen_th
     assert "created since 2026-03-02 00:00:12 UTC" in page(store)
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "review hourly",
+        "review --handler other",
+        "review --prefix other",
+        "review --upcoming",
+        "review --gone",
+        "review --json",
+        "review --all --release --yes",
+        "review --all --drop --yes --json",
+        "restore --rewound --yes",
+    ],
+)
+def test_only_an_unfiltered_review_acknowledges_a_loss(capsys, command):
+    store = Scheduler("memory://").store
+    lose_data(store, kept_s=1, at_s=3)
+
+    def loss():
+        capsys.readouterr()
+        assert run_command(["status", "--json"], "sqlite:///jobs.db", store) == 0
+        return json.loads(capsys.readouterr().out)["data_loss"]
+
+    assert run_command(command.split(), "sqlite:///jobs.db", store) == 0
+    assert loss() == {"at": "2026-03-02T00:00:03.000Z", "since": "2026-03-02T00:00:01.000Z"}
+    output(store, capsys, "review")
+    assert loss() is None
+
+
 @pytest.mark.parametrize(("has_run", "seconds"), [(True, 33), (False, 46)], ids=["expired lease", "missed report"])
 def test_killed_instance_is_reported_until_it_is_replaced(simulation, capsys, has_run, seconds):
     store = simulation.store
@@ -76,14 +106,75 @@ def test_killed_instance_is_reported_until_it_is_replaced(simulation, capsys, ha
         assert "has stopped reporting" in text
         assert "No other instance is running" in text
     store.delete_job("crash")
-    report(store)
+    (killed,) = store.instances()
+    for others in ({"handlers": ("sms",)}, {"group": "other jobs"}):
+        start_like(store, killed, name=str(others), **others)
+        assert "has stopped reporting" in page(store)
+    start_like(store, killed, name="successor", handlers=("crash", "sms"))
     assert "stopped reporting" not in page(store)
 
 
-def report(store, **limits):
-    info = InstanceInfo(
-        "worker", "2.2.0", 8, to_ms(store.now()), group="group", handlers=("mail", "sms"), limits=limits
-    )
+def start_like(store, instance, **changes):
+    info = instance.report._replace(since_ms=to_ms(store.now()), **changes)
+    store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
+
+
+def test_cached_report_does_not_make_its_instance_look_silent(simulation, monkeypatch):
+    monkeypatch.setattr(_caches.TimedCache, "__init__", caching_only_instances(_caches.TimedCache.__init__))
+    app = dashboard(simulation.store, authorize=allow_all)
+    fetch(app, "/")
+    simulation.advance(60)
+    assert "All is well" in fetch(app, "/").text
+    assert "silent" not in fetch(app, "/instances").text
+
+
+def caching_only_instances(init):
+    """Stretch the instances' second in the cache to an hour, as a slow read would."""
+    return lambda cache, query, ttl_ms, **options: init(cache, query, ttl_ms * 3_600, **options)
+
+
+@pytest.mark.parametrize(
+    ("ending", "minutes", "periods"),
+    [
+        (None, 2, None),
+        ("stop", 2, None),
+        ("kill", 1, "last hour and the last day"),
+        ("kill", 2, "last hour and the last day"),
+        ("kill", 70, "last day"),
+        ("kill", 25 * 60, None),
+    ],
+)
+def test_counts_of_runs_are_called_incomplete_only_after_a_crash(capsys, ending, minutes, periods):
+    scheduler = Scheduler("memory://")
+    scheduler.handler("mail")(lambda: None)
+    with Simulation(scheduler, at=START) as simulation:
+        store = simulation.store
+        store.put_job("mail", "mail", At(START))
+        simulation.advance(10)
+        if ending:
+            (instance,) = store.instances()
+            simulation.kill()
+            stopped = instance.report._replace(stopped=ending == "stop")
+            store.send_request(PutEntry(EntryKind.INSTANCES, stopped.entry_name, stopped.encode()))
+        simulation.advance(minutes * 60)
+        pages = [page(store, path) for path in ("/handlers", "/upcoming?handler=mail")]
+        for text in (*pages, output(store, capsys, "handlers")):
+            assert f"The figures for the {periods} may be too low" in text if periods else "too low" not in text
+
+
+@pytest.mark.parametrize("backlog", [20, 1_100], ids=["small store", "large store"])
+def test_due_backlog_gets_a_row_among_many_handlers(simulation, backlog):
+    store = simulation.store
+    others = [f"a{number}" for number in range(30)]
+    report(store, others, mail=limited(rate="2/min"))
+    store.put_jobs(StoredJob(name, name, At(START + timedelta(days=1))) for name in others)
+    store.put_jobs(StoredJob(f"mail{number}", "mail", At(START)) for number in range(backlog))
+    assert "done in" in page(store)
+
+
+def report(store, others=(), **limits):
+    handlers = ("mail", "sms", *others)
+    info = InstanceInfo("worker", "2.2.0", 8, to_ms(store.now()), group="group", handlers=handlers, limits=limits)
     store.send_request(PutEntry(EntryKind.INSTANCES, info.entry_name, info.encode()))
 
 
@@ -125,7 +216,7 @@ def test_every_screen_says_when_a_backlog_will_be_done(simulation, capsys, limit
     for text in screens():
         assert f"done in about {expected}" in text if expected else "done in" not in text
     if runs_per_bucket:
-        assert all("lack the last minute of an instance that has crashed" in text for text in screens()[1:])
+        assert all("can be a minute behind" in text for text in screens()[1:])
     store.pause()
     assert not any("done in" in text for text in screens())
 

@@ -9,7 +9,7 @@ from leaselib._jobs.fleet.members import Fleet
 from leaselib._leases.formats.entries import Entry, short_digest
 from leaselib._leases.formats.presence import Instance, InstanceInfo
 from leaselib._util.clock import from_ms
-from leaselib.stores._instances import Registry, build_instances
+from leaselib.stores._instances import Registry, build_instances, parse_reports
 from tests.support.records.job_states import NOW, M, registered
 
 NO_JOBS = short_digest("[]")
@@ -43,7 +43,9 @@ def test_own_registration_overrides_that_of_the_group():
 
 def test_report_that_release_0_1_has_left_is_listed_without_jobs():
     entry = Entry("web", 0, json.dumps({"version": "0.1.0", "workers": 4, "since": 0, "jobs": "abc"}))
-    (old,) = build_instances([entry], Registry(lambda: ["job"], lambda _: {"job": registered()}), NOW)
+    (old,) = build_instances(
+        parse_reports([entry], {}), Registry(lambda: ["job"], lambda _: {"job": registered()}), NOW
+    )
     assert (old.name, dict(old.jobs), old.supported) == ("web", {}, False)
     assert Fleet([old]).with_job(registered()) == []
 
@@ -83,6 +85,6 @@ def test_hung_call_of_a_silent_instance_counts_for_a_minute_unless_it_has_ended(
     if others != "none":
         other = InstanceInfo("other", "1.0", 4, 0 if others == "older" else NOW)
         entries.append(Entry("other", NOW, other.encode()))
-    fleet = Fleet(build_instances(entries, Registry(list, dict), NOW))
+    fleet = Fleet(build_instances(parse_reports(entries, {}), Registry(list, dict), NOW))
     may_wake = silence_ms < M and not stopped and others != "restarted"
     assert fleet.hung_slots("job") == ({M} if may_wake else set())

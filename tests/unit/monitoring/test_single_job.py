@@ -10,6 +10,7 @@ from leaselib import At, Every, Scheduler, SQLiteStore, overview
 from leaselib._leases.formats.entries import EntryKind
 from leaselib._leases.formats.presence import InstanceInfo
 from leaselib._leases.requests import ListEntries, PutEntry
+from leaselib._monitoring.single_job import FRESH_REPORTS_MS
 from leaselib._util import clock
 from leaselib._util.clock import to_ms
 from leaselib.testing import Simulation
@@ -254,8 +255,24 @@ def test_poll_reuses_large_reports_for_one_interval_but_not_the_job_or_its_pause
         assert large_site.view(name).versions[0].alive == 6
 
 
-def test_reused_reports_never_say_that_a_job_lacks_an_instance(large_site):
+def test_only_fresh_reports_say_that_a_job_lacks_an_instance(large_site):
     name = large_site.enqueue("deployed")
     assert large_site.view(name).handler_missing
     report_instances(large_site.store, "f", handler="deployed")
-    assert not large_site.view(name).handler_missing
+    store = large_site.store
+    _, read_ms, _ = store._client.recent_fleet
+    with mock.patch.object(type(clock.SYSTEM), "boot_ms", return_value=read_ms + FRESH_REPORTS_MS - 1) as boot_ms:
+        with mock.patch.object(store, "send_batch", wraps=store.send_batch) as send:
+            assert large_site.view(name).handler_missing
+        (call,) = send.call_args_list
+        assert ListEntries(EntryKind.INSTANCES) not in call.args[0]
+        boot_ms.return_value += 1
+        assert not large_site.view(name).handler_missing
+
+
+def test_only_changed_reports_are_parsed_again(large_site):
+    store = large_site.store
+    store.instances()
+    report_instances(store, "f")
+    with mock.patch.object(InstanceInfo, "decode", wraps=InstanceInfo.decode) as decode:
+        assert (len(store.instances()), decode.call_count) == (6, 1)
