@@ -7,6 +7,7 @@ import pytest
 from leaselib import At
 from leaselib._engine.core import InstanceSettings, Timing, WorkerCapacity
 from leaselib._engine.core.stored_poll.hinted_jobs import MAX_WAITING_HINTS, REFRESH_MS
+from leaselib._jobs.one_offs import generated_names
 from leaselib._leases.formats.hints import Hint
 from leaselib._util.clock import from_ms
 from tests.support.harness import World
@@ -34,7 +35,7 @@ class Site:
     def stream(self, count, gap_ms=50, *, is_named=True):
         world = self.world
         for _ in range(count):
-            name = f"job{world.now_ms}"
+            name = generated_names.build("send", world.now_ms, "0" * 18)
             self.enqueued_ms[name] = world.now_ms
             world.store.put_job(name, "send", At(from_ms(world.store_ms)))
             hint = Hint("send", name if is_named else "", world.store_ms)
@@ -68,6 +69,15 @@ def test_workers_share_the_jobs_and_rarely_compete_for_one(count, is_named):
     assert max(delay_ms for _, delay_ms in starts) < 25
     assert len(Counter(worker for worker, _ in starts)) == count
     assert len(site.world.sent("claim")) - claims_before < 1.25 * 80
+
+
+@pytest.mark.parametrize(("prefix", "is_loaded"), [("send", True), ("other", False), ("\0\ud800", False)])
+def test_only_a_name_that_fits_the_handler_is_loaded_with_the_scan(prefix, is_loaded):
+    site, name = Site(1), generated_names.build(prefix, 1, "0" * 18)
+    (worker,) = site.workers
+    worker.decide(lambda now_ms: worker.coordinator.hinted_jobs.add([Hint("send", name, 0)], now_ms))
+    site.world.advance(10)
+    assert any(name in sent.body.jobs for sent in site.world.sent("states")) == is_loaded
 
 
 def test_second_worker_starts_the_jobs_of_a_frozen_one_within_a_moment():

@@ -16,6 +16,7 @@ from leaselib._engine.core.io.outbox import Query
 from leaselib._engine.core.io.timers import TimerQueue
 from leaselib._engine.core.jobs.prompt_starts import end_jitter
 from leaselib._engine.core.shared_state import CoreState
+from leaselib._jobs.one_offs import generated_names
 from leaselib._leases.formats.decoding import skip_invalid
 from leaselib._leases.formats.entries import Entry, EntryKind, short_digest
 from leaselib._leases.formats.hints import Hint
@@ -31,6 +32,12 @@ REFRESH_MS = 5_000
 """While hints arrive, the reports are read this often. After twice that time, no worker counts as later than second."""
 
 
+def _names_job_of_its_handler(hint: Hint) -> bool:
+    """Return whether `enqueue` can have given the hint's name to a job of that handler. Any program can send a hint."""
+    parts = generated_names.split(hint.job)
+    return parts is not None and hint.job == generated_names.join(hint.handler, parts[1])
+
+
 class HintedJobs:
     """The hints that one instance has received."""
 
@@ -41,23 +48,28 @@ class HintedJobs:
         self._rivals: dict[str, set[str]] = {}  # By `InstanceInfo.key`, the handlers of each other worker.
         self._rivals_until_ms = self._refresh_due_ms = 0
 
-    def add(self, hints: Iterable[Hint], now_ms: int) -> None:
-        """End the jitter of the hinted jobs, and plan to look for those that fall to this instance."""
+    def add(self, hints: Iterable[Hint], now_ms: int) -> bool:
+        """Plan to look for the jobs that fall to this instance. Return whether that has given the core any work."""
         core = self._core
         own_hints = [hint for hint in hints if hint.handler in core.handlers]
         if not own_hints or core.stopping:
-            return
+            return False
+        has_work = False
         for hint in own_hints[: MAX_WAITING_HINTS - len(self.timers)]:
+            delay_ms = DELAYS_MS[self._rank(hint, now_ms)]
+            if delay_ms >= core.timing.stored_poll_interval_ms:
+                continue  # The next poll comes as soon.
+            has_work = True
+            self.timers.push(hint, now_ms + delay_ms)
             if hint.job:
                 end_jitter(core, hint.job, hint.slot_ms, now_ms)
-            last_rank = len(DELAYS_MS) - 1 if now_ms < self._rivals_until_ms else 1
-            delay_ms = DELAYS_MS[min(self._rank(hint), last_rank)]
-            if delay_ms < core.timing.stored_poll_interval_ms:
-                self.timers.push(hint, now_ms + delay_ms)
+            if delay_ms == 0 and _names_job_of_its_handler(hint):
+                core.poll_stored_jobs({hint.handler: hint.job})  # The job is then loaded in the scan's round trip.
         if now_ms >= self._refresh_due_ms and core.health.main.is_healthy:
-            self._refresh_due_ms = now_ms + REFRESH_MS
+            has_work, self._refresh_due_ms = True, now_ms + REFRESH_MS
             since_ms = core.store_ms(now_ms) - core.presence_interval_ms * 3 // 2  # Older reports are overdue.
             core.outbox.send(Query(ListEntries(EntryKind.INSTANCES, since_ms), self._on_reports))
+        return has_work
 
     def tick(self, now_ms: int) -> None:
         """Have the handlers of the hints that are due scanned. Call this before the poll's own `tick`."""
@@ -69,18 +81,20 @@ class HintedJobs:
             if not hint.job and MIN_TIME_MS <= hint.slot_ms <= MAX_TIME_MS:
                 request = FindJobs("due", hint.handler, min_ms=hint.slot_ms, max_ms=hint.slot_ms, limit=count + 1)
                 core.outbox.send(Query(request, partial(self._on_unnamed_jobs, count)))
-        # Do not name the jobs to the scan. It would load them ahead of older due jobs, and trust the hint's handler.
         core.poll_stored_jobs({hint.handler: "" for hint in hints})
 
-    def _rank(self, hint: Hint) -> int:
-        """Return how many workers go ahead of this one. None does if only this one may start the handler's jobs."""
+    def _rank(self, hint: Hint, now_ms: int) -> int:
+        """Return this worker's place in `DELAYS_MS`. It is first if only it may start the handler's jobs."""
         limiter = self._core.limiters.get(hint.handler)
         if limiter is not None and limiter.may_have_turn():
             return 0
         text = f"{hint.handler} {hint.job} {hint.slot_ms} "
         own_digest = short_digest(text + self._own_key)
-        rivals = (key for key, handlers in self._rivals.items() if hint.handler in handlers)
-        return sum(short_digest(text + key) < own_digest for key in rivals)
+        rank, last_rank = 0, len(DELAYS_MS) - 1 if now_ms < self._rivals_until_ms else 1
+        for key, handlers in self._rivals.items():
+            if rank < last_rank and hint.handler in handlers and short_digest(text + key) < own_digest:
+                rank += 1
+        return rank
 
     def _on_reports(self, entries: list[Entry], now_ms: int) -> None:
         self._own_key = self._own_key or self._core.report().key
