@@ -11,13 +11,14 @@ All options have their defaults. CPU time is that of all clients and the server 
 
 import argparse
 import contextlib
+import itertools
 import os
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -45,6 +46,8 @@ WORKER_COUNTS = (2, 4, 8)
 STEPS = 20
 SECONDS = 10
 WARM_UP_S = 3
+IDLE_WARM_UP_S = 15
+"""An instance first scans for overdue jobs after ten seconds."""
 CURRENT, HUEY = "leaselib", "Huey"
 
 
@@ -129,14 +132,6 @@ def measure_chain(kind: str, server: str, source: Path | None, steps: int) -> Fi
         return {"seconds": deployment.run_chain(steps)}
 
 
-def measure_idle(kind: str, server: str, source: Path | None, handlers: int, has_jobs: bool, seconds: int) -> Figures:
-    with deployed(kind, server, source, handlers) as deployment:
-        if has_jobs:
-            deployment.start("reminders").communicate()
-        cpu_s, _ = deployment.watch(seconds)
-    return {"cpu": cpu_s / seconds * 60_000}
-
-
 def stream_table(servers: Mapping[str, str], sources: Mapping[str, Path | None], rounds: int, seconds: int) -> str:
     measurements = {
         (kind, library, workers): partial(measure_stream, kind, server, source, workers, seconds)
@@ -163,20 +158,25 @@ def chain_table(servers: Mapping[str, str], sources: Mapping[str, Path | None], 
     return markdown_table(["Store", *(f"{library} (s)" for library in sources)], rows)
 
 
-def idle_table(servers: Mapping[str, str], sources: Mapping[str, Path | None], rounds: int, seconds: int) -> str:
+def idle_table(servers: Mapping[str, str], sources: Mapping[str, Path | None], _rounds: int, _seconds: int) -> str:
+    """Watch all workers during the same minute, each on a server of its own."""
     setups = [(kind, library, False) for kind in servers for library in sources]
     setups += [(kind, CURRENT, True) for kind in servers]
-    measurements = {
-        (kind, library, has_jobs, handlers): partial(
-            measure_idle, kind, servers[kind], sources[library], handlers, has_jobs, seconds
-        )
-        for kind, library, has_jobs in setups
-        for handlers in (HANDLERS, 10 * HANDLERS)
-    }
-    results = medians(measurements, rounds)
+    with contextlib.ExitStack() as stack:
+        deployments = {}
+        for (kind, library, has_jobs), handlers in itertools.product(setups, (HANDLERS, 10 * HANDLERS)):
+            server = stack.enter_context(store_url(kind))
+            deployment = stack.enter_context(deployed(kind, server, sources[library], handlers))
+            if has_jobs:
+                deployment.start("reminders").communicate()
+            deployments[kind, library, has_jobs, handlers] = deployment
+        time.sleep(IDLE_WARM_UP_S)
+        before = {key: deployment.cpu_s() for key, deployment in deployments.items()}
+        time.sleep(60)
+        cpu_ms = {key: (deployment.cpu_s() - before[key]) * 1000 for key, deployment in deployments.items()}
     rows = []
     for kind, library, has_jobs in sorted(setups, key=lambda setup: KINDS.index(setup[0])):
-        few, many = (results[kind, library, has_jobs, handlers]["cpu"] for handlers in (HANDLERS, 10 * HANDLERS))
+        few, many = (cpu_ms[kind, library, has_jobs, handlers] for handlers in (HANDLERS, 10 * HANDLERS))
         jobs = "due tomorrow" if has_jobs else "none"
         rows.append([STORES[kind], library, jobs, number(few), f"{number(many)} ({many / few:.1f}×)"])
     heads = ["Store", "Library", "Jobs", "30 handlers (ms of CPU per minute)", "300 handlers"]
@@ -184,6 +184,13 @@ def idle_table(servers: Mapping[str, str], sources: Mapping[str, Path | None], r
 
 
 TABLES = {"stream": stream_table, "chain": chain_table, "idle": idle_table}
+
+
+def tables(names: Iterable[str], servers: Mapping[str, str], rounds: int, seconds: int = SECONDS) -> Iterator[str]:
+    with release_source(PREVIOUS_VERSION) as previous:
+        sources = {CURRENT: PROJECT, f"leaselib {PREVIOUS_VERSION}": previous, HUEY: None}
+        for name in names:
+            yield TABLES[name](servers, sources, rounds, seconds)
 
 
 def main() -> None:
@@ -196,11 +203,9 @@ def main() -> None:
     require_packages(PACKAGES)
     with contextlib.ExitStack() as stack:
         servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
-        previous = stack.enter_context(release_source(PREVIOUS_VERSION))
-        sources = {CURRENT: PROJECT, f"leaselib {PREVIOUS_VERSION}": previous, HUEY: None}
         print(versions(servers, *PACKAGES), flush=True)
-        for name in options.tables:
-            print(f"\n{TABLES[name](servers, sources, options.rounds, options.seconds)}", flush=True)
+        for table in tables(options.tables, servers, options.rounds, options.seconds):
+            print(f"\n{table}", flush=True)
 
 
 if __name__ == "__main__":
