@@ -4,6 +4,7 @@ import pytest
 
 from tests.support.cluster import due_in
 from tests.support.operators.browser import expect, launch_browser, open_page, serve_dashboard
+from tests.support.plugins.deadlines import deadline
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -15,15 +16,16 @@ def test_page_shows_start_and_takeover_within_two_seconds(cluster):
         cluster.add(instances, name="import", do="hold", every_ms=due_in(0.5))
         first = cluster.wait("start", job="import")
         row = page.get_by_role("row", name="import")
-        expect(row).to_contain_text("running", timeout=2000)
+        with deadline():
+            expect(row).to_contain_text("running", timeout=2000)
         last_run = row.locator(".run-link")
         expect(last_run).to_have_attribute("title", f"on {cluster.stored('import', first['slot']).runner}")
 
         cluster.instance_of(first).kill()
         cluster.wait("start", job="import", attempt=2)
-        expect(last_run).to_have_attribute(
-            "title", f"on {cluster.stored('import', first['slot']).runner}", timeout=2000
-        )
+        title = f"on {cluster.stored('import', first['slot']).runner}"
+        with deadline():
+            expect(last_run).to_have_attribute("title", title, timeout=2000)
         row.get_by_role("link", name="import").click()
         expect(page.get_by_role("table")).to_contain_text("2 attempts")
         cluster.unblock("import")
