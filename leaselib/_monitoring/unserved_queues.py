@@ -35,14 +35,30 @@ def find_unserved_queues(store: BoundStore, fleet: Fleet, now_ms: int) -> list[U
     served = [queue for one in recent for queue in queues_of(one).values() if queue.is_served]
     jobs = {job for queue in left for job in queue.jobs} - {job for queue in served for job in queue.jobs}
     handlers = {name for queue in left for name in queue.handlers} - {name for one in recent for name in one.handlers}
+    names = set(jobs)
+    due_by_queue: dict[str | None, list[str]] = {}
     if handlers:
         due = [FindJobs("due", handler, max_ms=now_ms, limit=MAX_READ_JOBS) for handler in sorted(handlers)]
-        pages = store.send_requests([*due, FindJobs("abandoned", limit=MAX_READ_JOBS)])
-        names = jobs | {entry.job for page in pages for entry in page.jobs}
-    elif jobs:
-        names = jobs
-    else:
-        return []
+        *pages, abandoned = store.send_requests([*due, FindJobs("abandoned", limit=MAX_READ_JOBS)])
+        names |= {entry.job for entry in abandoned.jobs}
+        for handler, page in zip(sorted(handlers), pages, strict=True):
+            for entry in page.jobs:
+                due_by_queue.setdefault(fleet.queue_left_to_others(entry.job, handler), []).append(entry.job)
+    # One waiting job shows that a queue has work, so read a queue's other due jobs only if its first does not wait.
+    names |= {due_jobs[0] for due_jobs in due_by_queue.values()}
+    examples = _find_examples(store, fleet, now_ms, names, jobs, handlers)
+    others = {name for queue, due_jobs in due_by_queue.items() if queue not in examples for name in due_jobs[1:]}
+    examples = _find_examples(store, fleet, now_ms, others, jobs, handlers) | examples
+    return [UnservedQueue(name, examples[name]) for name in sorted(examples)]
+
+
+def _find_examples(
+    store: BoundStore, fleet: Fleet, now_ms: int, names: set[str], jobs: set[str], handlers: set[str]
+) -> dict[str, str]:
+    """Read the named jobs. For each queue in which one waits, return which of `jobs` or `handlers` has the work."""
+    if not names:
+        return {}
+    since_ms = now_ms - GRACE_MS
     examples: dict[str, str] = {}
     for state in store.job_states(sorted(names), 1).values():
         job = define(state, fleet)
@@ -54,4 +70,4 @@ def find_unserved_queues(store: BoundStore, fleet: Fleet, now_ms: int) -> list[U
         has_ended = job.state.facts.is_defined and job.state.facts.due_ms is None and not job.state.unfinished
         if is_left and not has_ended and all(to_ms(instance.seen) <= since_ms for instance in job.instances):
             examples.setdefault(job.unserved_queue, job.handler or job.state.job)
-    return [UnservedQueue(name, examples[name]) for name in sorted(examples)]
+    return examples

@@ -219,3 +219,20 @@ def test_overdue_event_has_the_readers_own_worker_command(monkeypatch):
             assert "`python manage.py leaselib worker --queues=exports`" in events.get(timeout=30).error
     finally:
         chosen_queues.clear()
+
+
+@pytest.mark.parametrize(("paused_handlers", "expected_reads"), [(0, 1), (1, 12)])
+def test_backlog_of_an_unserved_queue_is_read_only_if_its_first_job_does_not_wait(
+    site, paused_handlers, expected_reads
+):
+    handlers = ("export_a", "export_b", "export_c")
+    site.start_worker("small", runs=False, handlers=handlers)
+    for handler in handlers:
+        for number in range(4):
+            site.put(f"{handler}:{number}", At(site.now), handler)
+    for handler in handlers[:paused_handlers]:
+        site.store.pause(handler=handler)
+    site.set_time(0, 1, 5)
+    with mock.patch.object(unserved_queues, "define", wraps=unserved_queues.define) as define:
+        assert json.loads(site.cli("status --json"))["unserved_queues"] == ["exports"]
+    assert define.call_count == expected_reads
