@@ -15,6 +15,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Mapping
 from contextlib import ExitStack, closing
 from datetime import timedelta
 from pathlib import Path
@@ -42,6 +43,7 @@ from leaselib._leases.requests import PutEntry
 from leaselib._util.clock import to_ms
 
 KINDS = ("sqlite", "redis", "postgres")
+SECONDS = 30
 SIZES = {"polls": [(1, 30), (100, 30), (1, 300), (100, 300)], "pages": [(8, 30), (8, 300)]}
 """The numbers of instances and handlers."""
 
@@ -95,21 +97,25 @@ def rows_of(work: str, kind: str, server: str, previous: Path, seconds: int) -> 
     return sorted(rows, key=lambda row: row[0])
 
 
+def reads_table(work: str, servers: Mapping[str, str], seconds: int = SECONDS) -> str:
+    with release_source(PREVIOUS_VERSION) as previous:
+        rows = [row for kind, url in servers.items() for row in rows_of(work, kind, url, previous, seconds)]
+    heads = ["Work", "Store", "Instances", "Handlers", "CPU (ms)", f"{PREVIOUS_VERSION} (ms)"]
+    return markdown_table(heads, rows, text_columns=2)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--works", nargs="+", choices=SIZES, default=list(SIZES))
     parser.add_argument("--stores", nargs="+", choices=KINDS, default=KINDS)
-    parser.add_argument("--seconds", type=positive, default=30, help="How long each page or job is polled.")
+    parser.add_argument("--seconds", type=positive, default=SECONDS, help="How long each page or job is polled.")
     options = parser.parse_args()
     require_packages(["django", "huey", "psutil"])
     with ExitStack() as stack:
-        previous = stack.enter_context(release_source(PREVIOUS_VERSION))
         servers = {kind: stack.enter_context(store_url(kind)) for kind in options.stores}
         print(versions(servers, "huey"), flush=True)
-        heads = ["Work", "Store", "Instances", "Handlers", "CPU (ms)", f"{PREVIOUS_VERSION} (ms)"]
         for work in options.works:
-            rows = [row for kind, url in servers.items() for row in rows_of(work, kind, url, previous, options.seconds)]
-            print(markdown_table(heads, rows, text_columns=2), end="\n\n", flush=True)
+            print(reads_table(work, servers, options.seconds), end="\n\n", flush=True)
 
 
 if __name__ == "__main__":

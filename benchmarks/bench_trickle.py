@@ -1,6 +1,6 @@
 """Measure what a quiet site's jobs cost, beside the previous release and Huey. Requires Linux.
 
-    python benchmarks/bench_trickle.py [stream] [chain] [idle] [--stores redis postgres] [--rounds 3] [--seconds 10]
+    python benchmarks/bench_trickle.py [stream] [chain] [idle] [--stores redis postgres] [--rounds 3] [--seconds 6]
 
 stream: A Flask site enqueues 30 jobs a second for dedicated workers. The table has the cost and the delay of a job.
 chain:  Each job enqueues the next. The table has the time from the first start to the last.
@@ -44,8 +44,8 @@ PACKAGES = ("flask", "huey")
 HANDLERS = 30
 WORKER_COUNTS = (2, 4, 8)
 STEPS = 20
-SECONDS = 10
-WARM_UP_S = 3
+SECONDS = 6
+WARM_UP_S = 2
 IDLE_WARM_UP_S = 15
 """An instance first scans for overdue jobs after ten seconds."""
 CURRENT, HUEY = "leaselib", "Huey"

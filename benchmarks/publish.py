@@ -23,9 +23,11 @@ import bench_cluster
 import bench_finished
 import bench_hosted
 import bench_peers
+import bench_reads
 import bench_requests
 import bench_rolling
 import bench_starts
+import bench_trickle
 import bench_writes
 from bench_idle import idle_table
 from bench_scaling import scaling_table
@@ -189,6 +191,15 @@ def requests(servers: Servers, options: argparse.Namespace) -> str:
     return bench_requests.requests_tables({kind: servers[kind] for kind in bench_requests.KINDS}, options.rounds)
 
 
+def trickle(servers: Servers, options: argparse.Namespace) -> str:
+    local = {kind: servers[kind] for kind in bench_trickle.KINDS}
+    return "\n\n".join(bench_trickle.tables(bench_trickle.TABLES, local, options.rounds))
+
+
+def reads(servers: Servers, options: argparse.Namespace) -> str:
+    return "\n\n".join(bench_reads.reads_table(work, {"postgres": servers["postgres"]}) for work in bench_reads.SIZES)
+
+
 def starts(servers: Servers, options: argparse.Namespace) -> str:
     return bench_starts.starts_table({kind: servers[kind] for kind in bench_starts.KINDS}, options.rounds)
 
@@ -220,6 +231,8 @@ PARTS = {
     "calls": Part(calls, bench_calls.PACKAGES),
     "requests": Part(requests, bench_requests.PEERS),
     "starts": Part(starts, bench_starts.PACKAGES),
+    "trickle": Part(trickle, ["huey"]),
+    "reads": Part(reads, ["django", "huey"]),
     "writes": Part(lambda servers, options: bench_writes.writes_table(servers, options.rounds), bench_writes.PACKAGES),
     "instances": Part(instances),
     "cluster": Part(lambda servers, options: bench_cluster.cluster_table(options.rounds)),
