@@ -249,3 +249,26 @@ def test_jobs_of_one_error_are_listed_and_dismissed_without_those_that_failed_la
     start(site, plan_of(site, ALL_MISSING))
     site.advance(minutes=1)
     assert sorted(site.done) == [*DOWN, "late"]
+
+
+@pytest.mark.parametrize("follows_all_reruns", [False, True])
+def test_stop_is_refused_only_if_more_reruns_are_queued_than_it_has_counted(site, follows_all_reruns):
+    fail_mails(site)
+    site.errors[DOWN[0]] = ConnectionError("server down")
+    for name in DOWN[1:]:
+        site.store.pause(name)
+    url = start(site, plan_of(site, ROW_OF_DOWN))
+    url = "/repair?repair=" if follows_all_reruns else url
+    site.advance(minutes=1)
+    page = site.open(url)
+    assert "This drops 4 queued reruns" in page.text
+    site.store.pause(DOWN[0])
+    queue_missing(site.store, Selection(names=[DOWN[0]], state="missing"))
+    assert "now has 5 queued reruns, but the form has counted 4" in site.submit(page, "stop_all_repairs").text
+    assert [site.scheduler.view(name).queued_reruns for name in DOWN] == [1] * 5
+
+    page = site.open(url)
+    site.store.resume(DOWN[1])
+    site.advance(minutes=1)
+    site.submit(page, "stop_all_repairs")
+    assert [site.scheduler.view(name).queued_reruns for name in DOWN] == [0] * 5
