@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import Literal, NamedTuple
 
 from leaselib._jobs.definitions.slots import read_schedule
+from leaselib._jobs.missing.doubt import RUN_ERROR
 from leaselib._jobs.wording.missing_work import SKIP_REASONS
 from leaselib._leases.metadata import format_skip_count
 from leaselib._leases.records import CANCELLED_PREFIX, IMPORT_RUNNER
@@ -187,6 +188,8 @@ def _explain_unlisted_failure(
     if Outcome.DISCARDED in rerun_endings:
         return ending, "its rerun was discarded"
     if is_one_off and (job.waiting_one_off or job.next or any(not other.rerun_of for other in later)):
+        if run.error == RUN_ERROR:  # Nobody has cancelled it. The record no longer says what the review decided.
+            return Outcome.INTERRUPTED, "it was in doubt until a review, and a later run has replaced it"
         return ending, "a later try has replaced it"
     is_one_piece_of_work = is_one_off or job._ignores_slot or success_covers_missed(job)
     if is_one_piece_of_work and any(other.status == "success" for other in later):

@@ -11,6 +11,7 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, RunRefusedError, Scheduler, open_store, overview
+from leaselib._leases.requests import Claim
 from leaselib._monitoring.failures import common_error
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
@@ -308,6 +309,27 @@ def test_one_off_in_doubt_offers_no_run_and_says_when_it_was_dropped(site, cli):
     cli(site.store, "review", "launch", "--drop", "--yes")
     assert badges(site.open("/job?name=launch").body)[0] == "dropped in a review"
     assert "dropped in a review" in cli(site.store, "status", "launch")
+
+
+def hold_unfinished_one_off(site, cli):
+    """Leave the one-off "letter" in doubt, with a run that the store has as unfinished."""
+    site.scheduler.stop()
+    site.store.put_job("letter", "mail", At(site.store.now()))
+    site.store.send_request(Claim(job="letter", slot_ms=to_ms(site.store.now()), runner="gone", lease_ms=1000))
+    restore_after(site, cli, hours=1)
+
+
+def test_dropped_one_off_warns_before_a_run_and_is_not_called_cancelled_after_it(site, cli):
+    hold_unfinished_one_off(site, cli)
+    cli(site.store, "review", "letter", "--drop", "--yes")
+    assert "its work may be done twice" in forms_for(site.open("/job?name=letter"), "run")[0]
+    assert "done twice" not in site.open().text
+    site.advance(minutes=1)
+    site.store.run_now("letter")
+    site.advance(minutes=1)
+    assert "letter" in site.done
+    assert "cancelled" not in badges(site.open("/job?name=letter").body)
+    assert "it was in doubt until a review" in cli(site.store, "runs", "letter")
 
 
 def start_repair(site, index=0):
