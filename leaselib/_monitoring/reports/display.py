@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Literal
 
+from leaselib._jobs.missing.doubt import RUN_ERROR
 from leaselib._jobs.wording.missing_work import NOTHING_TO_REPAIR
 from leaselib._leases.metadata import LOST_REASONS, format_skip_count
 from leaselib._leases.rules import MAX_KEPT_FAILURES
@@ -92,6 +93,8 @@ def format_state(run: Run, now: datetime) -> str:
 def describe_error(run: Run) -> str:
     """Return a run's error, or an empty string. An interrupted run stores only a code, which this explains."""
     error = run.error or ""
+    if error == RUN_ERROR:  # The stored text names a restore, but a loss of data leaves the same text.
+        return "interrupted by a loss of data or a restore, so its outcome is unknown"
     return INTERRUPTIONS.get(error, error) if run.status == "interrupted" else error
 
 

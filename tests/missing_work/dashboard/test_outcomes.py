@@ -332,6 +332,21 @@ def test_dropped_one_off_warns_before_a_run_and_is_not_called_cancelled_after_it
     assert "it was in doubt until a review" in cli(site.store, "runs", "letter")
 
 
+def test_held_run_does_not_claim_that_somebody_has_restored_the_store(site, cli):
+    hold_unfinished_one_off(site, cli)
+    for text in (site.open("/job?name=letter").text, cli(site.store, "runs", "letter")):
+        assert "interrupted by a loss of data or a restore" in text
+        assert "cancelled by" not in text
+    assert site.store.runs("letter")[0].error.startswith("cancelled by restore: ")
+
+
+def test_heading_with_several_problems_is_one_sentence(site, cli):
+    in_doubt(site, cli)
+    site.scheduler.stop()
+    site.advance(minutes=5)
+    assert "No instance is running and a restore has left work in doubt" in site.open("/").text
+
+
 def start_repair(site, index=0):
     """Return the address of the progress page. The first button is for all missing work, and the others for a row."""
     plan = site.submit(site.open("/failures"), "rerun_all_missing", index)
