@@ -272,3 +272,13 @@ def test_stop_is_refused_only_if_more_reruns_are_queued_than_it_has_counted(site
     site.advance(minutes=1)
     site.submit(page, "stop_all_repairs")
     assert [site.scheduler.view(name).queued_reruns for name in DOWN] == [0] * 5
+
+
+@pytest.mark.parametrize("message", [r"no C:\data\new", r"""no "C:\data" or 'D:\\data'"""])
+def test_plan_and_heading_show_the_error_as_it_was_raised(site, message):
+    site.errors["copy"] = OSError(message)
+    site.scheduler.put_job("copy", "mail", At(site.store.now()))
+    site.advance(minutes=1)
+    plan = plan_of(site, -1)
+    for page in (plan, site.open(start(site, plan))):
+        assert f"error 'OSError: {message}'" in page.text
