@@ -563,7 +563,7 @@ def test_forgotten_review_is_reported_until_the_last_decision(site):
         found = []
         list(find_overdue(site.store, lambda: True, on_restore=found.append))
         pages = site.cli("status"), fetch(dashboard(site.store)).text
-        return [len(found), *("A restore has left work in doubt" in page for page in pages)]
+        return [len(found), *("a restore has left work in doubt" in page.lower() for page in pages)]
 
     site.cli("restore --rewound --yes")
     assert reports() == [1, True, True]

@@ -11,13 +11,13 @@ from datetime import timedelta
 import pytest
 
 from leaselib import At, Every, RunRefusedError, Scheduler, open_store, overview
-from leaselib._leases.requests import Claim
 from leaselib._monitoring.failures import common_error
 from leaselib._util.clock import to_ms
 from leaselib._util.formatting import format_iso
 from leaselib.cli import run_command
 from tests.support.operators.dashboard import all_fields, allow_all, fetch, forms_for, submit_form
 from tests.support.operators.dashboards import dashboard
+from tests.support.records import stored_runs
 from tests.support.records.job_records import HOUR, START
 from tests.support.waiting import until
 
@@ -315,7 +315,7 @@ def hold_unfinished_one_off(site, cli):
     """Leave the one-off "letter" in doubt, with a run that the store has as unfinished."""
     site.scheduler.stop()
     site.store.put_job("letter", "mail", At(site.store.now()))
-    site.store.send_request(Claim(job="letter", slot_ms=to_ms(site.store.now()), runner="gone", lease_ms=1000))
+    stored_runs.run(site.store, "letter", "running")
     restore_after(site, cli, hours=1)
 
 
