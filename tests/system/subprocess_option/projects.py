@@ -83,7 +83,7 @@ def book(text):
     insert(text)
     notice.enqueue(text)
     log.info("Booked %s", text)
-    print("printed", text)
+    print(f"printed {text}\\n", end="")  # With several writes, the worker's log line could land between them.
     return {"pid": os.getpid()}
 
 @scheduler.every(days=3000, catch_up=0, subprocess=True, around=transaction)
