@@ -2,6 +2,7 @@
 
 import json
 import queue
+from contextlib import contextmanager
 from unittest import mock
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from leaselib import At, Scheduler
 from leaselib._engine.runtime.housekeeping.overdue import find_overdue
 from leaselib._jobs.config.queues import chosen_queues
+from leaselib._jobs.fleet.members import queues_of
 from leaselib._leases.formats.limits import HandlerLimits
 from leaselib._leases.formats.presence import QueueReport
 from leaselib._monitoring import unserved_queues
@@ -21,6 +23,7 @@ from tests.support.operators.dashboards import dashboard
 from tests.support.records import stored_runs
 from tests.support.records.job_records import HOUR, Records
 from tests.support.schedulers.fast_polling import override_timing
+from tests.support.waiting import until
 
 
 class Site(Records):
@@ -204,21 +207,52 @@ def test_worker_sends_the_alert(monkeypatch, tmp_path):
     assert "worker MODULE:NAME --queues=exports`" in text
 
 
-def test_overdue_event_has_the_readers_own_worker_command(monkeypatch):
-    monkeypatch.setattr(unserved_queues, "GRACE_MS", 0)
-    scheduler, events = Scheduler("memory://", queues={"exports": {}}), queue.SimpleQueue()
-    scheduler.store._client.invocation = Invocation(("python", "manage.py", "leaselib"), needs_url=False)
-    override_timing(scheduler, overdue_scan_interval_ms=20, presence_debounce_ms=0)
-    scheduler.handler("export", queue="exports")(lambda: None)
-    scheduler.on("overdue", events.put)
-    with mock.patch.object(clock.SYSTEM, "wall_ms", return_value=clock.SYSTEM.wall_ms() - 3_600_000):
-        scheduler.enqueue("export")
+@contextmanager
+def running_only_default(scheduler):
+    """Run a scheduler that leaves its other queues to others, never scans, and reports only after a change."""
+    override_timing(scheduler, overdue_scan_interval_ms=None, presence_debounce_ms=0, presence_interval_ms=3_600_000)
     chosen_queues.add("default")
     try:
         with scheduler:
-            assert "`python manage.py leaselib worker --queues=exports`" in events.get(timeout=30).error
+            until(scheduler.store.instances, "the first report")
+            yield
     finally:
         chosen_queues.clear()
+
+
+def until_export_is_reported(store):
+    def is_reported():
+        reports = [queues_of(one).get("exports") for one in store.instances()]
+        return any(report and "export" in (*report.handlers, *report.jobs) for report in reports)
+
+    until(is_reported, "a report that names 'export'")
+
+
+@pytest.mark.parametrize("kind", ["handler", "job in code"])
+def test_work_that_is_left_to_others_after_the_start_is_reported_at_once(kind):
+    scheduler = Scheduler("memory://", queues={"exports": {}})
+    with running_only_default(scheduler):
+        if kind == "handler":
+            scheduler.handler("export", queue="exports")(lambda: None)
+        else:
+            scheduler.every(days=1, name="export", queue="exports")(lambda: None)
+        until_export_is_reported(scheduler.store)
+
+
+def test_overdue_event_has_the_readers_own_worker_command(monkeypatch):
+    monkeypatch.setattr(unserved_queues, "GRACE_MS", 0)
+    worker, events = Scheduler("memory://", queues={"exports": {}}), queue.SimpleQueue()
+    worker.handler("export", queue="exports")(lambda: None)
+    with mock.patch.object(clock.SYSTEM, "wall_ms", return_value=clock.SYSTEM.wall_ms() - 3_600_000):
+        worker.enqueue("export")
+    scanner = Scheduler(worker.store)
+    scanner.store._client.invocation = Invocation(("python", "manage.py", "leaselib"), needs_url=False)
+    override_timing(scanner, overdue_scan_interval_ms=20)
+    scanner.on("overdue", events.put)
+    with running_only_default(worker):
+        until_export_is_reported(worker.store)  # By default, the first scan comes seconds after that report.
+        with scanner:
+            assert "`python manage.py leaselib worker --queues=exports`" in events.get(timeout=30).error
 
 
 @pytest.mark.parametrize(("paused_handlers", "expected_reads"), [(0, 1), (1, 12)])
