@@ -1,6 +1,5 @@
 """The thread that holds work and sends the alert after the store has gone back in time. See `core.rewind_watch`."""
 
-import logging
 from collections.abc import Callable
 from functools import partial
 
@@ -11,6 +10,7 @@ from leaselib._jobs.wording import remedies
 from leaselib._leases.records import epoch_ms
 from leaselib._operations.rewinds import RewindHold, record_loss
 from leaselib._util import clock
+from leaselib._util.logs import get_logger
 from leaselib._util.patience import Patience
 from leaselib._util.suggestions import invoked_as
 from leaselib.errors import StoreError
@@ -22,7 +22,7 @@ GRACE_MS = 10_000
 If the old primary has gone silent, another instance reaches the new one only after its request has timed out.
 """
 RETRY_S = 0.5
-_logger = logging.getLogger("leaselib.store")
+_log = get_logger("leaselib.store")
 
 
 class Rewinds:
@@ -76,7 +76,7 @@ class Rewinds:
         # Hold the work first, because `review` acknowledges a recorded loss if it finds nothing in doubt.
         problem = self._retry(hold_unless_emptied)
         if cause := self._retry(partial(record_loss, self._store._bind(), rewind)):
-            _logger.warning("The loss of data was not recorded, so `status` and the dashboard omit it: %s", cause)
+            _log.warning("The loss of data was not recorded, so `status` and the dashboard omit it: %s", cause)
         if not was_emptied:
             with self._group.lock:
                 self._report(rewind, len(hold.jobs), problem)
