@@ -107,6 +107,18 @@ def test_job_waits_for_an_instance_with_its_queue(start, queues):
     assert (small.calls, big.calls) == (["default"], ["exports"])
 
 
+@pytest.mark.parametrize(("queue", "outcome"), [("default", "would never run"), ("exports", "rang")])
+def test_handler_can_set_a_timer_only_in_a_queue_of_its_process(start, queue, outcome):
+    worker, outcomes = start("exports"), []
+    worker.on("failed", lambda event: outcomes.append(event.error))
+
+    def set_timer():
+        worker.add(lambda: outcomes.append("rang"), At(worker.store.now()), name="timer", queue=queue, jitter=0)
+
+    worker.add(set_timer, At(worker.store.now()), queue="exports", jitter=0)
+    assert outcome in until(lambda: outcomes, "the timer or its refusal")[0]
+
+
 @pytest.mark.slow
 def test_instance_reports_what_it_leaves_to_others_and_run_now_names_the_queue(start):
     small = start("default")
