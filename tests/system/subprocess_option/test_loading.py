@@ -91,7 +91,7 @@ def set_timer():
 
 @handler()
 def log_everywhere():
-    for name in ("quiet", "filtered", "apart", "shop"):
+    for name in ("broken", "quiet", "filtered", "apart", "shop"):
         logging.getLogger(name).warning("From %s", name)
     if os.fork() == 0:
         log.warning("From a fork: %s", "x" * 100_000)
@@ -114,6 +114,7 @@ from shop.jobs import scheduler
 logging.basicConfig(filename="root.log")
 logging.getLogger("quiet").setLevel("ERROR")
 logging.getLogger("filtered").addFilter(lambda record: False)
+logging.getLogger("broken").addFilter(lambda record: record.order.hex)
 logging.getLogger("apart").propagate = False
 logging.getLogger("apart").addHandler(logging.FileHandler("apart.log"))
 scheduler.run_forever()
@@ -123,6 +124,7 @@ scheduler.run_forever()
     assert re.findall(r"From \w+", (project.folder / "root.log").read_text()) == ["From shop"]
     assert (project.folder / "apart.log").read_text() == "From apart\n"
     assert "From a fork" in project.log()
+    assert "has no attribute 'order'" in project.log()
 
 
 def test_child_refuses_to_enqueue_into_its_own_memory_store(create):
