@@ -71,6 +71,29 @@ def test_jitter_lasts_until_the_handler_has_ended(fails):
         assert until(lambda: prompt) == names
 
 
+@pytest.mark.parametrize("runs_here", [False, True])
+def test_job_is_prompt_only_when_its_callers_result_is_stored(runs_here):
+    scheduler, results = Scheduler("memory://"), []
+    if runs_here:
+        scheduler.handler("mail")(lambda: None)
+
+    @scheduler.handler
+    def order():
+        scheduler.enqueue("mail")
+        return "paid"
+
+    start_promptly = scheduler._internals.start_promptly
+
+    def read_result_first(jobs, caller):
+        results.append(scheduler.store.runs("first")[0].result)
+        start_promptly(jobs, caller)
+
+    with mock.patch.object(scheduler._internals, "start_promptly", read_result_first), watching(scheduler) as seen:
+        start_now(scheduler, "order")
+        until(lambda: any(seen))
+    assert results == ["paid"]
+
+
 def test_job_that_enqueues_several_lets_the_other_workers_help():
     scheduler = Scheduler("memory://")
     mail = scheduler.handler("mail")(lambda: None)
