@@ -12,10 +12,12 @@ from leaselib.errors import ConfigurationError
 def unwrap[T](connection: Any, driver_type: type[T], driver_name: str) -> T:
     """Return the driver's connection, which Django wraps once and SQLAlchemy twice, or raise ConfigurationError."""
     _refuse_asynchronous(connection)
-    if hasattr(connection, "ensure_connection"):
-        connection.ensure_connection()  # Django connects on first use.
+    if hasattr(connection, "close_if_health_check_failed") and hasattr(connection, "ensure_connection"):
+        # Do what Django does before a query: replace a connection that has died, and connect on first use.
+        connection.close_if_health_check_failed()
+        connection.ensure_connection()
     elif getattr(connection, "connection", connection) is None:
-        # In case Django drops the undocumented `ensure_connection`, connect in the documented way, by opening a cursor.
+        # In case Django drops these undocumented methods, connect in the documented way, by opening a cursor.
         # This is the second choice, because a third-party backend may send a query for each new cursor.
         connection.cursor().close()
     inner = getattr(connection, "connection", connection)

@@ -118,7 +118,12 @@ def test_dead_connection_is_replaced(check, health_checks):
 def kill(pid):
     assert admin.execute("SELECT pg_terminate_backend(%s, 20000)", [pid]).fetchone()[0]
 
-for job in (backend, transaction.atomic(backend)):
+def enqueue_on_the_connection():
+    other = Scheduler(f"postgresql://postgres@127.0.0.1:{sys.argv[1]}/postgres")
+    other.enqueue("later", delay="1h")  # This creates the tables.
+    other.enqueue("later", delay="1h", connection=connection)
+
+for job in (backend, transaction.atomic(backend), enqueue_on_the_connection):
     kill(run(backend))
     run(job)
 pid = run(backend)
