@@ -204,6 +204,7 @@ def test_instance_that_loses_a_catch_up_becomes_its_backup():
     assert b.summary("start") == [("start", "takeover")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_dismissed", [False, True], ids=["listed", "dismissed"])
 @pytest.mark.parametrize("starts_first", [True, False], ids=["start, then pause", "pause, then start"])
 def test_pause_does_not_start_a_run_that_a_start_leaves(job, starts_first, is_dismissed):

@@ -159,6 +159,7 @@ def test_backlog_that_grows_in_batches_is_reported():
         assert "does not drain" in " ".join(site.alerts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rate", "jobs_a_minute"), [("1/min", 3), ("1/12min", 1)])
 def test_backlog_is_overdue_only_until_it_falls(rate, jobs_a_minute):
     site = Site(rate)

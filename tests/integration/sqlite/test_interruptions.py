@@ -49,6 +49,7 @@ def interruption(line_count, function):
         sys.settrace(previous)
 
 
+@pytest.mark.slow
 def test_signal_handler_can_read_at_each_line_of_a_read_that_opens_an_existing_file(store, path):
     store.put_job("known", "remind", Every(days=1))
     for line_count in itertools.count():

@@ -35,6 +35,7 @@ def count_digests(interruption, seconds, options):
     return len(sent)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interruption", ["pause", "timed pause", "downtime"])
 @pytest.mark.parametrize(
     ("seconds", "options", "count"),
@@ -50,6 +51,7 @@ def test_slots_that_wait_for_a_rate(interruption, seconds, options, count):
     assert count_digests(interruption, seconds, options) == count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_timed", [False, True])
 @pytest.mark.parametrize(
     ("pause_ms", "options", "count"), [(10_000, {}, 3), (10_000, {"max_late": 3_000}, 3), (400_000, {}, 2)]

@@ -101,6 +101,7 @@ def test_job_catches_up_as_allowed_and_the_other_slots_are_listed(site, kind, is
     assert "paused" not in site.skips
 
 
+@pytest.mark.slow
 @built_in
 @either_end
 def test_job_that_is_created_in_the_pause_catches_up_too(site, kind, is_timed, caplog):

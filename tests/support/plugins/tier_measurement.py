@@ -12,9 +12,9 @@ import pytest
 
 from tests.support.plugins.tiers import RELEASE_TIER, costly_names, names_of
 
-MAX_COST_S = 0.3
+MAX_COST_S = 0.2
 """The cost up to which a case runs on each commit. It is chosen so that `.ci/run` ends within its time."""
-MAX_FIRST_COST_S = 5.0
+MAX_FIRST_COST_S = 2.5
 """The same for the cheapest case of a file, so that a change which breaks the whole file is noticed at once."""
 STORES_AND_FRAMEWORKS = (
     "tests/contract/",
