@@ -98,6 +98,10 @@ from leaselib._engine.runtime.settings import DEFAULT_SETTINGS
 
 assert DEFAULT_SETTINGS.worker_idle_s
 object.__setattr__(DEFAULT_SETTINGS, "worker_idle_s", {idle_s})
+
+from leaselib._engine.runtime import workers
+
+workers.MAX_DATABASE_WAIT_S = {idle_s}
 """
 RECORD_ALERT_THREADS = """
 import threading
@@ -242,7 +246,10 @@ class Deployment:
 
 @contextmanager
 def deploy(folder, setup, *, interval_s, max_requests, idle_s=None, preload=True, jobs=True, checkout=PROJECT_ROOT):
-    """Yield a `Deployment` of one of `SETUPS`. `idle_s` replaces the minute after which an idle thread ends."""
+    """Yield a `Deployment` of one of `SETUPS`.
+
+    `idle_s` replaces the times for which an idle thread lives and keeps its database connection.
+    """
     example = setup.example(folder, checkout)
     for name, code in setup.additions.items():
         example.append(name, code)
