@@ -193,6 +193,11 @@ def test_deploying_a_new_schedule_starts_no_extra_runs(cluster):
     every_ms = due_at(due_ms)
     new_slot_ms = due_ms - due_ms % every_ms
     cluster.boot(2, {**job, "every_ms": every_ms})
+    has_booted_in_time = wall_ms() < new_slot_ms - 1000
+    with deadline():
+        assert has_booted_in_time
+    if not has_booted_in_time:
+        return
     assert cluster.wait("start", slot=new_slot_ms)["reason"] == "scheduled"
     last_ms = cluster.wait("start", slot=lambda slot: slot > new_slot_ms, count=2)["slot"]
     cluster.stop_all()

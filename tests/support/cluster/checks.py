@@ -38,6 +38,15 @@ def unreported_slots(facts, job, slots_ms):
     return [slot for slot in slots_ms if slot not in reported]
 
 
+def silent_slots(facts, job, slots_ms, every_ms):
+    """Return the slots of an interval that no start and no `skip` event covers. One event can cover several slots."""
+    reported = _started_slots(facts, job)
+    for fact in facts:
+        if fact.get("job") == job and fact.get("event") == "skip":
+            reported.update(fact["slot"] + index * every_ms for index in range(fact.get("count") or 1))
+    return [slot for slot in slots_ms if slot not in reported]
+
+
 def assert_all_started(facts, job, slots_ms, max_skipped=None):
     """Assert that every slot started, apart from a few reported skips (by default, up to a third).
 

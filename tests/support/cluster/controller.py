@@ -21,6 +21,7 @@ from tests.support.cluster.profiles import Profiles
 from tests.support.cluster.stores import all_runs, start_audit
 from tests.support.cluster.timing import LEASE_S, OPTIONS, SLACK_S, wall_ms
 from tests.support.history import audit
+from tests.support.plugins.deadlines import deadline
 from tests.support.processes import has_exited
 from tests.support.programs import PROJECT_ROOT
 from tests.support.waiting import until
@@ -121,7 +122,10 @@ class Cluster:
         for instance in live:
             instance.terminate()
         for instance in live:
-            instance.wait_exit(within_s)
+            began = time.monotonic()
+            exited = instance.wait_exit(5 * within_s)
+            with deadline():
+                assert exited - began <= within_s, f"Process {instance.pid} took {exited - began:.2f} s to exit."
 
     def output(self):
         """Return the end of the instances' output, for failure messages."""

@@ -27,7 +27,7 @@ from tests.support.cluster import (
     slots_between,
     wall_ms,
 )
-from tests.support.cluster.checks import unreported_slots
+from tests.support.cluster.checks import silent_slots
 from tests.support.history import liveness
 from tests.support.servers.proxy import Proxy
 from tests.support.values import replace
@@ -303,7 +303,7 @@ def _check_slots(facts: list[Fact], first_ms: int, last_ms: int) -> list[history
         try:
             assert_all_started(facts, job["name"], slots, max_skipped=max(2, len(slots) // 10))
         except AssertionError as error:
-            is_each_reported = bool(slots) and not unreported_slots(facts, job["name"], slots)
+            is_each_reported = bool(slots) and not silent_slots(facts, job["name"], slots, job["every_ms"])
             problems.append(history.Violation("L1", str(error), is_only_late=is_each_reported))
     return problems
 
