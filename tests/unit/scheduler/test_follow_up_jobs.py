@@ -94,6 +94,21 @@ def test_job_is_prompt_only_when_its_callers_result_is_stored(runs_here):
     assert results == ["paid"]
 
 
+def test_backlog_of_jobs_that_enqueue_needs_no_further_thread():
+    scheduler, threads = Scheduler("memory://", max_workers=1), []
+
+    @scheduler.handler
+    def order():
+        scheduler.enqueue("mail")
+        threads.append(threading.current_thread())
+
+    for number in range(20):
+        scheduler.put_job(f"order:{number}", "order", At("2020-01-01T00:00Z"))
+    with watching(scheduler):
+        until(lambda: len(threads) == 20)
+    assert len(set(threads)) == 1
+
+
 def test_job_that_enqueues_several_lets_the_other_workers_help():
     scheduler = Scheduler("memory://")
     mail = scheduler.handler("mail")(lambda: None)
