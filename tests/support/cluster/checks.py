@@ -1,5 +1,6 @@
 """Assertions about a cluster's complete journal."""
 
+from leaselib._leases.metadata import LOST_REASONS
 from tests.support import history
 from tests.support.plugins.deadlines import deadline
 
@@ -39,10 +40,11 @@ def unreported_slots(facts, job, slots_ms):
 
 
 def silent_slots(facts, job, slots_ms, every_ms):
-    """Return the slots of an interval that no start and no `skip` event covers. One event can cover several slots."""
+    """Return the slots of an interval that were neither started, nor skipped because of a run, nor reported lost."""
     reported = _started_slots(facts, job)
     for fact in facts:
-        if fact.get("job") == job and fact.get("event") == "skip":
+        is_skip = fact.get("job") == job and fact.get("event") == "skip"
+        if is_skip and fact["reason"] in ("overlap", "superseded", *LOST_REASONS):
             reported.update(fact["slot"] + index * every_ms for index in range(fact.get("count") or 1))
     return [slot for slot in slots_ms if slot not in reported]
 

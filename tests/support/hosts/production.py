@@ -101,7 +101,7 @@ object.__setattr__(DEFAULT_SETTINGS, "worker_idle_s", {idle_s})
 
 from leaselib._engine.runtime import workers
 
-workers.MAX_DATABASE_WAIT_S = {idle_s}
+workers.MAX_DATABASE_WAIT_S = workers.NEXT_RUN_WAIT_S + {idle_s}
 """
 RECORD_ALERT_THREADS = """
 import threading
@@ -248,7 +248,7 @@ class Deployment:
 def deploy(folder, setup, *, interval_s, max_requests, idle_s=None, preload=True, jobs=True, checkout=PROJECT_ROOT):
     """Yield a `Deployment` of one of `SETUPS`.
 
-    `idle_s` replaces the times for which an idle thread lives and keeps its database connection.
+    `idle_s` shortens the times for which an idle thread lives and keeps its database connection.
     """
     example = setup.example(folder, checkout)
     for name, code in setup.additions.items():
