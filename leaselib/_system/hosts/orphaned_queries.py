@@ -4,6 +4,7 @@ By default, the server notices a closed connection only when it has a result to 
 then run beside the next attempt, and commit too if it is outside a transaction.
 """
 
+from importlib import import_module
 from typing import Any
 
 from leaselib._system.hosts.django.connections import uses_django
@@ -15,12 +16,9 @@ _STATEMENT = "SET client_connection_check_interval = '250ms'"
 
 def end_queries_with_process() -> None:
     """Apply the setting to each connection that Django or SQLAlchemy has opened in this process, or will open."""
-    if uses_django() and loaded_module("django.db"):
-        from django.db import connections
-        from django.db.backends.signals import connection_created
-
-        connection_created.connect(_on_django_connection)
-        for connection in connections.all(initialized_only=True):
+    if uses_django() and (db := loaded_module("django.db")):
+        import_module("django.db.backends.signals").connection_created.connect(_on_django_connection)
+        for connection in db.connections.all(initialized_only=True):
             _on_django_connection(connection)
     if sqlalchemy := loaded_module("sqlalchemy"):
         sqlalchemy.event.listen(sqlalchemy.pool.Pool, "checkout", _on_checkout)
